@@ -1,7 +1,5 @@
 //! The produce path: appends batches and acknowledges them once they are committed.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use highwater_log::{Log, LogError};
 use highwater_record::{Producer, StagedBatch};
@@ -9,7 +7,7 @@ use highwater_runtime::task::oneshot;
 use highwater_runtime::{DiskError, DiskErrorKind, Observation};
 use highwater_types::{Offset, plant};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{AckError, DelayedFetch, Isolation, Partition, ProduceError, Status};
 
@@ -64,7 +62,7 @@ impl Partition {
     /// # Errors
     /// [`ProduceError`]; nothing was appended.
     pub fn append(
-        self: &Arc<Self>,
+        &self,
         batch: &mut StagedBatch,
         original: Option<Bytes>,
         acks: Acks,
@@ -79,7 +77,7 @@ impl Partition {
     /// # Errors
     /// Also [`ProduceError::NotLeader`] if the batch is not admitted.
     pub fn append_if(
-        self: &Arc<Self>,
+        &self,
         batch: &mut StagedBatch,
         original: Option<Bytes>,
         acks: Acks,
@@ -94,7 +92,7 @@ impl Partition {
         if is_transferring || !is_admitted(&state.log) {
             return Err(ProduceError::NotLeader);
         }
-        self.check_verified(&state, batch.facts())?;
+        state.check_verified(batch.facts())?;
         plant!("producer-epoch-ignored" => if batch.facts().transactional_producer().is_none()
             && let Some(producer) = batch.facts().producer
             && let Some(entry) = state.log.producers().get(producer.id)
@@ -102,7 +100,7 @@ impl Partition {
             let epoch = entry.epoch.max(producer.epoch);
             batch.set_producer(highwater_record::Producer { epoch, ..producer });
         });
-        let appended = self.append_to_log(&mut state, batch, original, now_ms)?;
+        let appended = state.append_to_log(batch, original, now_ms)?;
         if !appended.duplicate {
             state.append_counts.count(batch);
         }
@@ -131,50 +129,6 @@ impl Partition {
         })
     }
 
-    /// Appends `batch` to the log, and `original` to the tail cache.
-    pub(crate) fn append_to_log(
-        self: &Arc<Self>,
-        state: &mut State,
-        batch: &mut StagedBatch,
-        original: Option<Bytes>,
-        now_ms: i64,
-    ) -> Result<highwater_log::Appended, ProduceError> {
-        let epoch = state.epoch;
-        let appended = match state.log.append(batch, epoch, now_ms) {
-            Ok(appended) => appended,
-            Err(error) => {
-                if let Some(failure) = state.log.failure().cloned() {
-                    self.disk_failed(state, failure);
-                }
-                return Err(error.into());
-            }
-        };
-        let batch = &*batch;
-        self.runtime.observe(|| Observation::Appended {
-            partition: self.key(),
-            batch,
-            offsets: appended.base..appended.end,
-            is_duplicate: appended.duplicate,
-        });
-        if appended.rolled {
-            self.runtime.mark("log.rolled");
-        }
-        if appended.duplicate {
-            self.runtime.mark("produce.duplicate");
-        } else {
-            if let Some(original) = original {
-                state
-                    .tail
-                    .push(appended.base, appended.end, epoch, original);
-            } else if batch.facts().marker.is_none() {
-                // A read from the cache would end before this batch although more is available.
-                state.tail.clear();
-            }
-            self.after_append(state, batch.len() as u64);
-        }
-        Ok(appended)
-    }
-
     /// Returns the error for waiting acks=all batches if the partition is under min ISR.
     pub fn min_isr_error(&self) -> Option<AckError> {
         let (in_sync, min) = self.lock().isr_shortfall()?;
@@ -194,21 +148,21 @@ impl Partition {
     /// [`ProduceError`]: none of the batches is in the log. If the partition went offline, however,
     /// some of them may be present after recovery.
     pub fn append_all(
-        self: &Arc<Self>,
+        &self,
         batches: &mut [StagedBatch],
         now_ms: i64,
     ) -> Result<(Offset, Ack), ProduceError> {
         let mut state = self.lock();
         state.may_append(Acks::All)?;
         for batch in &*batches {
-            self.check_verified(&state, batch.facts())?;
+            state.check_verified(batch.facts())?;
         }
         let (epoch, before) = (state.epoch, state.log.end());
         let mut bytes = 0;
         for batch in batches {
             bytes += batch.len() as u64;
             if let Err(error) = state.log.append(batch, epoch, now_ms) {
-                self.roll_back(&mut state, before, now_ms);
+                state.roll_back(before, now_ms);
                 return Err(error.into());
             }
         }
@@ -216,7 +170,7 @@ impl Partition {
         if end == before {
             return Ok((before, Ack::Done));
         }
-        self.after_append(&mut state, bytes);
+        state.after_append(bytes);
         let ack = if end <= state.offsets.high_watermark {
             Ack::Done
         } else {
@@ -224,85 +178,126 @@ impl Partition {
         };
         Ok((before, ack))
     }
+}
+
+impl ReplicaState {
+    /// Appends `batch` to the log, and `original` to the tail cache.
+    pub(crate) fn append_to_log(
+        &mut self,
+        batch: &mut StagedBatch,
+        original: Option<Bytes>,
+        now_ms: i64,
+    ) -> Result<highwater_log::Appended, ProduceError> {
+        let epoch = self.epoch;
+        let appended = match self.log.append(batch, epoch, now_ms) {
+            Ok(appended) => appended,
+            Err(error) => {
+                if let Some(failure) = self.log.failure().cloned() {
+                    self.disk_failed(failure);
+                }
+                return Err(error.into());
+            }
+        };
+        let batch = &*batch;
+        self.runtime.observe(|| Observation::Appended {
+            partition: self.key,
+            batch,
+            offsets: appended.base..appended.end,
+            is_duplicate: appended.duplicate,
+        });
+        if appended.rolled {
+            self.runtime.mark("log.rolled");
+        }
+        if appended.duplicate {
+            self.runtime.mark("produce.duplicate");
+        } else {
+            if let Some(original) = original {
+                self.tail.push(appended.base, appended.end, epoch, original);
+            } else if batch.facts().marker.is_none() {
+                // A read from the cache would end before this batch although more is available.
+                self.tail.clear();
+            }
+            self.after_append(batch.len() as u64);
+        }
+        Ok(appended)
+    }
 
     /// Rolls back a partial [`Partition::append_all`] by truncating to `before`. No reader has seen
     /// the batches, because the lock was held. If truncation fails, the partition goes offline and
     /// recovers from disk.
-    fn roll_back(self: &Arc<Self>, state: &mut State, before: Offset, now_ms: i64) {
-        if state.log.failure().is_none() && state.log.end() > before {
-            match state.log.truncate_to(before, now_ms) {
+    fn roll_back(&mut self, before: Offset, now_ms: i64) {
+        if self.log.failure().is_none() && self.log.end() > before {
+            match self.log.truncate_to(before, now_ms) {
                 Ok(_) => {
                     // Truncation also removed the current epoch from the log if it had no other
                     // records. Followers look it up, so record it again.
-                    let led = state.log.become_leader(state.epoch);
+                    let led = self.log.become_leader(self.epoch);
                     led.expect("the truncated batches had this epoch");
                     self.runtime.mark("partition.append-rolled-back");
-                    self.start_sync(state);
+                    self.start_sync();
                 }
-                Err(LogError::Disk(error) | LogError::Failed(error)) => state.log.fail(error),
-                Err(error) => state.log.fail(DiskError {
+                Err(LogError::Disk(error) | LogError::Failed(error)) => self.log.fail(error),
+                Err(error) => self.log.fail(DiskError {
                     op: "truncate",
                     path: self.name().to_string(),
                     kind: DiskErrorKind::Failed(error.to_string()),
                 }),
             }
         }
-        if let Some(failure) = state.log.failure().cloned() {
-            self.disk_failed(state, failure);
+        if let Some(failure) = self.log.failure().cloned() {
+            self.disk_failed(failure);
         }
     }
 
     /// Accounts for `bytes` appended, then starts a sync or advances the high watermark directly.
-    fn after_append(self: &Arc<Self>, state: &mut State, bytes: u64) {
-        let end = state.log.end();
-        state.offsets.appended(end);
-        state.append_sizes.push(end, bytes);
-        let needs_sync = state.config.fsync;
+    fn after_append(&mut self, bytes: u64) {
+        let end = self.log.end();
+        self.offsets.appended(end);
+        self.append_sizes.push(end, bytes);
+        let needs_sync = self.config.fsync;
         plant!("ack-waits-for-periodic-flush" => let needs_sync = false);
         if needs_sync {
-            self.start_sync(state);
+            self.start_sync();
         } else {
-            self.advance_high_watermark(state);
+            self.advance_high_watermark();
         }
-        state.subscribers.notify(self.key());
+        self.notify_subscribers();
     }
 
     /// Advances the high watermark to `to`, completes delayed produces and wakes delayed fetches.
-    pub(crate) fn commit_to(&self, state: &mut State, to: Offset) {
-        let before = state.offsets;
-        if !state.offsets.committed(to) {
+    pub(crate) fn commit_to(&mut self, to: Offset) {
+        let before = self.offsets;
+        if !self.offsets.committed(to) {
             return;
         }
-        self.update_last_stable(state);
-        if state.sync.on_commit(to) {
-            state.delayed_fetches.wake();
+        self.update_last_stable();
+        if self.sync.on_commit(to) {
+            self.delayed_fetches.wake();
         }
-        state.delayed_produces.acks.complete_through(to, &Ok(()));
+        self.delayed_produces.acks.complete_through(to, &Ok(()));
         let is_plain =
-            before.last_stable == before.high_watermark && state.offsets.last_stable == to;
+            before.last_stable == before.high_watermark && self.offsets.last_stable == to;
         // Recovered records have no byte counts, so committing them wakes every delayed fetch.
-        let is_recovered = state.append_sizes.is_empty();
-        if let Some(gained) = state.append_sizes.commit_to(to) {
+        let is_recovered = self.append_sizes.is_empty();
+        if let Some(gained) = self.append_sizes.commit_to(to) {
             plant!("commit-wakes-no-fetch" => let gained = 0);
             let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
-            let fetches = &state.delayed_fetches;
+            let fetches = &self.delayed_fetches;
             fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);
             if is_plain {
                 fetches.at(Isolation::ReadCommitted).for_each(add_bytes);
             }
         } else if is_recovered {
-            state.delayed_fetches.wake();
+            self.delayed_fetches.wake();
         }
-        if !is_plain && state.offsets.last_stable > before.last_stable {
+        if !is_plain && self.offsets.last_stable > before.last_stable {
             // The number of bytes that became stable is unknown.
-            let fetches = state.delayed_fetches.at(Isolation::ReadCommitted);
+            let fetches = self.delayed_fetches.at(Isolation::ReadCommitted);
             fetches.for_each(DelayedFetch::wake);
         }
-        state.subscribers.notify(self.key());
+        self.notify_subscribers();
     }
-}
 
-impl State {
     /// Checks that the partition can accept a produce with `acks`.
     pub(crate) fn may_append(&self, acks: Acks) -> Result<(), ProduceError> {
         match self.lifecycle.status() {

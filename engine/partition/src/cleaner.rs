@@ -13,7 +13,7 @@ use highwater_runtime::{DiskError, DiskErrorKind, WriteClass};
 use highwater_types::{Offset, plant};
 
 use crate::Partition;
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
 /// The result of a cleaning pass.
@@ -34,7 +34,7 @@ impl Partition {
     /// `keep_from` on are not cleaned, unless the leader has cleaned them.
     pub fn cleaning_priority(&self, keep_from: Offset) -> Option<u32> {
         let state = self.lock();
-        let limits = self.clean_limits(&state, keep_from)?;
+        let limits = state.clean_limits(keep_from)?;
         state.log.cleaning_priority(&limits)
     }
 
@@ -51,54 +51,24 @@ impl Partition {
     /// # Errors
     /// See [`CleanError`]. A corrupt segment has been queued for repair.
     pub async fn clean(
-        self: &Arc<Self>,
+        &self,
         keep_from: Offset,
         map_bytes_max: u64,
     ) -> Result<Option<PassReport>, CleanError> {
         let pass = {
             let state = self.lock();
-            let limits = self.clean_limits(&state, keep_from);
+            let limits = state.clean_limits(keep_from);
             limits.and_then(|it| state.log.plan_cleaning(&self.runtime, &it, map_bytes_max))
         };
         let Some(pass) = pass else { return Ok(None) };
         let result = self.run_pass(pass).await;
         if let Err(CleanError::Read(error)) = &result {
-            self.on_read_error(error.clone());
+            self.lock().on_read_error(error.clone());
         }
         result.map(Some)
     }
 
-    fn clean_limits(&self, state: &State, keep_from: Offset) -> Option<CleanLimits> {
-        state.log.config().compaction?;
-        state.check_writable().ok()?;
-        if state.log.producers().missing_from().is_some() {
-            // A pass would remove the sequence numbers of the missing producers.
-            return None;
-        }
-        let committed = state.offsets.high_watermark;
-        let stable = state.offsets.last_stable;
-        let stable = match state.role {
-            Role::Leading(_) => stable.min(keep_from),
-            // Only the leader knows the limit, so a follower goes no further than the others.
-            Role::Following(_) => stable.min(keep_from.max(state.cleaning.replicas.highest)),
-            Role::Idle | Role::Resigned { .. } => return None,
-        };
-        let mut replicas = self.clean_offsets(state);
-        replicas.highest = replicas.highest.max(state.cleaning.requested_below);
-        plant!("purges-without-agreement" => replicas.lowest = Offset::MAX);
-        if state.cleaning.is_paused() {
-            replicas.lowest = Offset::ZERO;
-        }
-        Some(CleanLimits {
-            stable,
-            committed,
-            replicas,
-            is_replicated: state.has_other_replicas(),
-            now_ms: self.runtime.wall_ms(),
-        })
-    }
-
-    async fn run_pass(self: &Arc<Self>, pass: CleanerPass) -> Result<PassReport, CleanError> {
+    async fn run_pass(&self, pass: CleanerPass) -> Result<PassReport, CleanError> {
         let pass = Arc::new(self.map_keys(pass).await?);
         // A merged file may not fit where those of its segments do, one after the other.
         let split = |group: Vec<SegmentId>| {
@@ -127,8 +97,8 @@ impl Partition {
         })
         .await?;
         let mut state = self.lock();
-        self.update_clean_offsets(&mut state);
-        state.subscribers.notify(self.key());
+        state.update_clean_offsets();
+        state.notify_subscribers();
         self.runtime.mark("cleaner.pass");
         Ok(report)
     }
@@ -157,7 +127,7 @@ impl Partition {
 
     /// Merges the segments `group` into one clean segment. Returns its counts and its length.
     async fn clean_group(
-        self: &Arc<Self>,
+        &self,
         pass: &Arc<CleanerPass>,
         group: &[SegmentId],
     ) -> Result<(CleanerStats, u64), CleanError> {
@@ -242,10 +212,10 @@ impl Partition {
 
     /// Swaps `new` in, under the same lock as a call of `prepare` that returns true.
     pub(crate) async fn swap(
-        self: &Arc<Self>,
+        &self,
         new: RewrittenSegment,
         reason: SwapReason,
-        mut prepare: impl FnMut(&mut State) -> Result<bool, CleanError>,
+        mut prepare: impl FnMut(&mut ReplicaState) -> Result<bool, CleanError>,
     ) -> Result<(), CleanError> {
         let mut new = Some(new);
         self.await_log(|state| {
@@ -256,8 +226,8 @@ impl Partition {
             state.tail.trim(new.offsets().end);
             let swapped = state.log.swap_segment(new, reason);
             match state.log.failure().cloned() {
-                Some(failure) => self.disk_failed(state, failure),
-                None => self.start_sync(state),
+                Some(failure) => state.disk_failed(failure),
+                None => state.start_sync(),
             }
             swapped.map(|()| true)
         })
@@ -265,7 +235,37 @@ impl Partition {
     }
 }
 
-impl State {
+impl ReplicaState {
+    fn clean_limits(&self, keep_from: Offset) -> Option<CleanLimits> {
+        self.log.config().compaction?;
+        self.check_writable().ok()?;
+        if self.log.producers().missing_from().is_some() {
+            // A pass would remove the sequence numbers of the missing producers.
+            return None;
+        }
+        let committed = self.offsets.high_watermark;
+        let stable = self.offsets.last_stable;
+        let stable = match self.role {
+            Role::Leading(_) => stable.min(keep_from),
+            // Only the leader knows the limit, so a follower goes no further than the others.
+            Role::Following(_) => stable.min(keep_from.max(self.cleaning.replicas.highest)),
+            Role::Idle | Role::Resigned { .. } => return None,
+        };
+        let mut replicas = self.clean_offsets();
+        replicas.highest = replicas.highest.max(self.cleaning.requested_below);
+        plant!("purges-without-agreement" => replicas.lowest = Offset::MAX);
+        if self.cleaning.is_paused() {
+            replicas.lowest = Offset::ZERO;
+        }
+        Some(CleanLimits {
+            stable,
+            committed,
+            replicas,
+            is_replicated: self.has_other_replicas(),
+            now_ms: self.runtime.wall_ms(),
+        })
+    }
+
     /// Checks that the partition is neither offline, deleted nor closed.
     pub(crate) fn check_online(&self) -> Result<(), CleanError> {
         let is_writable = self.lifecycle.is_writable();

@@ -22,7 +22,7 @@ use highwater_types::{
 };
 
 use crate::follower::REFETCH_BACKOFF;
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{Partition, ReadySet};
 
@@ -73,88 +73,6 @@ impl Partition {
         CleaningPause { _shared }
     }
 
-    /// The progress of all replicas, as far as this one knows.
-    pub(crate) fn clean_offsets(&self, state: &State) -> CleanOffsets {
-        let (known, own) = (state.cleaning.replicas, state.log.compaction().clean);
-        let Role::Leading(leader_state) = &state.role else {
-            return known;
-        };
-        let clean = |broker: &BrokerId| {
-            if *broker == self.me.0 {
-                own
-            } else {
-                state
-                    .cleaning
-                    .followers
-                    .get(broker)
-                    .copied()
-                    .unwrap_or_default()
-            }
-        };
-        let all = leader_state.isr_state().replicas.iter().map(clean);
-        CleanOffsets {
-            // It never moves back, so that a new replica can start from it.
-            lowest: all.clone().min().unwrap_or_default().max(known.lowest),
-            highest: all.max().unwrap_or_default(),
-        }
-    }
-
-    /// Recomputes the progress of all replicas on the leader, and tells the followers of a change.
-    pub(crate) fn update_clean_offsets(&self, state: &mut State) {
-        let replicas = self.clean_offsets(state);
-        if std::mem::replace(&mut state.cleaning.replicas, replicas) != replicas {
-            state.subscribers.notify(self.key());
-        }
-    }
-
-    /// Records the `clean` offset of the follower `broker`.
-    pub(crate) fn update_follower_clean(&self, state: &mut State, broker: BrokerId, clean: Offset) {
-        match clean {
-            Offset::ZERO => state.cleaning.followers.remove(&broker),
-            _ => state.cleaning.followers.insert(broker, clean),
-        };
-        self.update_clean_offsets(state);
-    }
-
-    /// Prepares the log for batches from a leader with the compaction state `leader` and the log
-    /// start offset `log_start`. Returns false if they must be fetched again; subscribers are
-    /// notified when that is due.
-    pub(crate) fn prepare_for_compacted(
-        self: &Arc<Self>,
-        state: &mut State,
-        leader: CompactionState,
-        log_start: Offset,
-    ) -> bool {
-        let (own, end) = (state.log.pending_compaction(), state.log.end());
-        if leader.end() <= end && own.end() <= end {
-            return true;
-        }
-        let (is_empty, replicas) = (state.log.is_blank(), state.cleaning.replicas);
-        let next = state_for_fetch(own, is_empty, end, leader, replicas);
-        plant!("purges-without-agreement" => let next = next.or(Some(CompactionState {
-            basis: leader.basis.filter(|_| leader.end() > own.end()).or(own.basis),
-            ..own
-        })));
-        let Some(next) = next else {
-            self.runtime.mark("replica.missed-tombstones");
-            let why = "the log cannot be continued from the leader's compacted log";
-            self.discard_log(state, log_start, why);
-            return false;
-        };
-        if state.log.adopt_compaction(next) {
-            self.runtime.mark("replica.copies-compacted");
-            return true;
-        }
-        // The end of the sync notifies the fetcher.
-        if state.log.lacks_space_for_start() {
-            state.log.publish_start();
-            self.notify_after(state, REFETCH_BACKOFF);
-        } else {
-            self.start_sync(state);
-        }
-        false
-    }
-
     /// Reads about `max_bytes` of batches from `from` on for the repair of a compacted replica whose
     /// [`CompactionState::end`] is `resolve_below`. Returns them with their compaction state.
     ///
@@ -192,7 +110,7 @@ impl Partition {
     /// # Errors
     /// See [`CleanError`].
     pub async fn finish_compacted_repair(
-        self: &Arc<Self>,
+        &self,
         new: RewrittenSegment,
         sources: &[CompactionState],
     ) -> Result<bool, CleanError> {
@@ -207,7 +125,7 @@ impl Partition {
             let reachable = state.log.pending_compaction().clean.max(start);
             if sources.iter().any(|source| source.purged > reachable) {
                 state.cleaning.requests_restart = true;
-                state.subscribers.notify(self.key());
+                state.notify_subscribers();
             }
             Ok(state.log.adopt_compaction(next.ok_or(CleanError::Changed)?))
         });
@@ -220,8 +138,8 @@ impl Partition {
     /// Runs sync jobs until `step`, which is called under the lock, returns true. Unlike
     /// [`Partition::sync_now`], this ends while appends continue.
     pub(crate) async fn await_log(
-        self: &Arc<Self>,
-        mut step: impl FnMut(&mut State) -> Result<bool, CleanError>,
+        &self,
+        mut step: impl FnMut(&mut ReplicaState) -> Result<bool, CleanError>,
     ) -> Result<(), CleanError> {
         let ready_set = ReadySet::new();
         self.subscribe(&ready_set);
@@ -237,7 +155,7 @@ impl Partition {
                 if state.log.lacks_space_for_start() {
                     return Err(state.no_space());
                 }
-                self.start_sync(&mut state);
+                state.start_sync();
             }
             timeout(&self.runtime, SYNC_POLL, ready_set.notified()).await;
             drop(ready_set.take());
@@ -246,7 +164,87 @@ impl Partition {
     }
 }
 
-impl State {
+impl ReplicaState {
+    /// The progress of all replicas, as far as this one knows.
+    pub(crate) fn clean_offsets(&self) -> CleanOffsets {
+        let (known, own) = (self.cleaning.replicas, self.log.compaction().clean);
+        let Role::Leading(leader_state) = &self.role else {
+            return known;
+        };
+        let clean = |broker: &BrokerId| {
+            if *broker == self.me {
+                own
+            } else {
+                self.cleaning
+                    .followers
+                    .get(broker)
+                    .copied()
+                    .unwrap_or_default()
+            }
+        };
+        let all = leader_state.isr_state().replicas.iter().map(clean);
+        CleanOffsets {
+            // It never moves back, so that a new replica can start from it.
+            lowest: all.clone().min().unwrap_or_default().max(known.lowest),
+            highest: all.max().unwrap_or_default(),
+        }
+    }
+
+    /// Recomputes the progress of all replicas on the leader, and tells the followers of a change.
+    pub(crate) fn update_clean_offsets(&mut self) {
+        let replicas = self.clean_offsets();
+        if std::mem::replace(&mut self.cleaning.replicas, replicas) != replicas {
+            self.notify_subscribers();
+        }
+    }
+
+    /// Records the `clean` offset of the follower `broker`.
+    pub(crate) fn update_follower_clean(&mut self, broker: BrokerId, clean: Offset) {
+        match clean {
+            Offset::ZERO => self.cleaning.followers.remove(&broker),
+            _ => self.cleaning.followers.insert(broker, clean),
+        };
+        self.update_clean_offsets();
+    }
+
+    /// Prepares the log for batches from a leader with the compaction state `leader` and the log
+    /// start offset `log_start`. Returns false if they must be fetched again; subscribers are
+    /// notified when that is due.
+    pub(crate) fn prepare_for_compacted(
+        &mut self,
+        leader: CompactionState,
+        log_start: Offset,
+    ) -> bool {
+        let (own, end) = (self.log.pending_compaction(), self.log.end());
+        if leader.end() <= end && own.end() <= end {
+            return true;
+        }
+        let (is_empty, replicas) = (self.log.is_blank(), self.cleaning.replicas);
+        let next = state_for_fetch(own, is_empty, end, leader, replicas);
+        plant!("purges-without-agreement" => let next = next.or(Some(CompactionState {
+            basis: leader.basis.filter(|_| leader.end() > own.end()).or(own.basis),
+            ..own
+        })));
+        let Some(next) = next else {
+            self.runtime.mark("replica.missed-tombstones");
+            let why = "the log cannot be continued from the leader's compacted log";
+            self.discard_log(log_start, why);
+            return false;
+        };
+        if self.log.adopt_compaction(next) {
+            self.runtime.mark("replica.copies-compacted");
+            return true;
+        }
+        // The end of the sync notifies the fetcher.
+        if self.log.lacks_space_for_start() {
+            self.log.publish_start();
+            self.refetch_after(REFETCH_BACKOFF);
+        } else {
+            self.start_sync();
+        }
+        false
+    }
+
     /// If the follower at `position` holds compacted batches that rely on records which an unclean
     /// election has lost, returns where this log diverges from those. Records within the follower's
     /// log are covered by the check of its last epoch.

@@ -8,15 +8,12 @@
 //! log is missing, it is also removed from the ISR and ELR, because a replica that is down may
 //! still have the head (see the broker's `report_data_loss`).
 
-use std::sync::Arc;
-
 use highwater_log::RecoveryReport;
-use highwater_runtime::{error, warn};
 use highwater_types::{LeaderEpoch, Offset, SegmentNo};
 
 use crate::Partition;
 use crate::lost_ranges::LostRanges;
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
 impl Partition {
@@ -43,27 +40,38 @@ impl Partition {
         (state.lifecycle.is_online() && state.epoch == epoch).then_some(end)
     }
 
+    /// Records that segment `no` is intact: it passed verification or was repaired.
+    pub fn segment_verified(&self, no: SegmentNo) {
+        let range = self.sealed_range(no);
+        let mut state = self.lock();
+        state.log.segment_verified(no);
+        state.update_last_stable();
+        if let Some((start, end)) = range {
+            state.lost.on_repair(start, end);
+        }
+    }
+}
+
+impl ReplicaState {
     /// Queues the segment with the lost records for repair from another replica. Later records are
     /// kept, because the cluster may rely on this replica for them.
     ///
     /// If no segment covers the lost records, the head of the log is gone: see
-    /// [`Partition::refetch_lost_head`].
-    pub(crate) fn repair_lost_range(&self, state: &mut State) {
-        let Some(hole) = state.lost.first() else {
+    /// [`ReplicaState::refetch_lost_head`].
+    pub(crate) fn repair_lost_range(&mut self) {
+        let Some(hole) = self.lost.first() else {
             return;
         };
-        if matches!(state.role, Role::Leading(_)) {
+        if matches!(self.role, Role::Leading(_)) {
             // No better replica is available, so this log is authoritative from now on.
-            state.lost = LostRanges::default();
-            state.log.accept_head_loss();
-            let start = state.log.start();
-            if hole < start && state.has_other_replicas() {
+            self.lost = LostRanges::default();
+            self.log.accept_head_loss();
+            let start = self.log.start();
+            if hole < start && self.has_other_replicas() {
                 self.runtime.mark("partition.leads-without-head");
-                error!(
-                    self.runtime,
-                    topic = %self.name().topic,
-                    partition = self.name().partition,
-                    epoch = state.epoch.0,
+                log_replica!(
+                    error,
+                    self,
                     "partition {}: became leader although the disk lost its oldest segments: the \
                      records from offset {hole} to {start} are lost, and the other replicas delete \
                      them too",
@@ -71,68 +79,49 @@ impl Partition {
                 );
             }
         }
-        self.suspect_offset(state, hole);
+        self.suspect_offset(hole);
     }
 
     /// Handles a lost head of the log, given the leader's `log_start`. If the leader still has the
     /// lost records, truncates the whole log so that it is refetched, and returns `true`. Otherwise
     /// the follower is missing nothing there that the leader has.
-    pub(crate) fn refetch_lost_head(
-        self: &Arc<Self>,
-        state: &mut State,
-        log_start: Offset,
-    ) -> bool {
-        let Some(hole) = state.lost.head(state.log.start()) else {
+    pub(crate) fn refetch_lost_head(&mut self, log_start: Offset) -> bool {
+        let Some(hole) = self.lost.head(self.log.start()) else {
             return false;
         };
-        if log_start >= state.log.start() {
-            state.log.accept_head_loss();
-            state.lost.accept_head_loss();
-            self.repair_lost_range(state);
+        if log_start >= self.log.start() {
+            self.log.accept_head_loss();
+            self.lost.accept_head_loss();
+            self.repair_lost_range();
             // The leader counts this follower again once it reports its position.
-            state.subscribers.notify(self.key());
+            self.notify_subscribers();
             return false;
         }
-        let had = state.log.end();
-        match state
+        let had = self.log.end();
+        match self
             .log
             .truncate_keeping_files(hole, self.runtime.wall_ms())
         {
             Ok(end) => {
-                state.lost.on_discard(had);
+                self.lost.on_discard(had);
                 self.runtime.mark("replica.refetches-lost-range");
-                warn!(
-                    self.runtime,
-                    topic = %self.name().topic,
-                    partition = self.name().partition,
-                    epoch = state.epoch.0,
+                log_replica!(
+                    warn,
+                    self,
                     "partition {}: the disk lost synced records; refetching from offset {end}",
                     self.name()
                 );
-                state.offsets.truncate(state.log.start(), end);
-                self.update_last_stable(state);
-                state.append_sizes.truncate(end);
-                self.start_sync(state);
-                state.subscribers.notify(self.key());
+                self.offsets.truncate(self.log.start(), end);
+                self.update_last_stable();
+                self.append_sizes.truncate(end);
+                self.start_sync();
+                self.notify_subscribers();
             }
-            Err(error) => self.truncation_failed(state, &error),
+            Err(error) => self.truncation_failed(&error),
         }
         true
     }
 
-    /// Records that segment `no` is intact: it passed verification or was repaired.
-    pub fn segment_verified(&self, no: SegmentNo) {
-        let range = self.sealed_range(no);
-        let mut state = self.lock();
-        state.log.segment_verified(no);
-        self.update_last_stable(&mut state);
-        if let Some((start, end)) = range {
-            state.lost.on_repair(start, end);
-        }
-    }
-}
-
-impl State {
     /// Whether the disk lost records that have not been restored yet.
     pub(crate) fn has_lost_records(&self) -> bool {
         self.lost.is_incomplete(self.log.end())

@@ -1,12 +1,11 @@
 //! DeleteRecords: advances the log start offset on request (KIP-107).
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_runtime::task::timeout;
-use highwater_types::{BrokerId, Offset, plant};
+use highwater_types::{Offset, plant};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{OffsetError, Partition, ReadySet, Status};
 
@@ -27,7 +26,7 @@ impl Partition {
     ///   would bring the records back if it became leader.
     /// - Any error from the log.
     pub async fn delete_records(
-        self: &Arc<Self>,
+        &self,
         to: Option<Offset>,
         limit: Duration,
     ) -> Result<Offset, OffsetError> {
@@ -62,7 +61,7 @@ impl Partition {
                 state.followers.on_start_advanced(self.runtime.mono());
                 state.tail.trim(start);
                 self.runtime.mark("records.deleted");
-                state.subscribers.notify(self.key());
+                state.notify_subscribers();
             }
             if state.log.durable_start() < to {
                 state.log.publish_start();
@@ -92,7 +91,7 @@ impl Partition {
             return None;
         };
         let in_sync = leader_state.isr_state().in_sync.iter();
-        let others = in_sync.filter(|broker| **broker != self.me.0);
+        let others = in_sync.filter(|broker| **broker != state.me);
         let starts = others.map(|broker| state.followers.lowest_start(*broker));
         let start = starts.min()?;
         (start > from && start > state.offsets.start).then_some(start)
@@ -111,7 +110,7 @@ impl Partition {
         loop {
             let (lowest, is_short) = {
                 let state = self.lock();
-                let lowest = state.low_watermark(self.me.0);
+                let lowest = state.low_watermark();
                 (
                     lowest.ok_or(OffsetError::NotLeader)?,
                     state.is_under_min_isr(),
@@ -133,7 +132,7 @@ impl Partition {
     }
 }
 
-impl State {
+impl ReplicaState {
     /// Whether the ISR is smaller than acks=all requires.
     fn is_under_min_isr(&self) -> bool {
         let min = self.config.min_in_sync;
@@ -141,28 +140,28 @@ impl State {
     }
 
     /// The smallest log start offset in the maximal ISR; `None` if this broker is not the leader.
-    fn low_watermark(&self, me: BrokerId) -> Option<Offset> {
+    fn low_watermark(&self) -> Option<Offset> {
         // A log start offset that is not durable may move back after a crash.
         let own = self.offsets.start.min(self.log.durable_start());
-        Some(self.starts_of_others(me)?.fold(own, Offset::min))
+        Some(self.starts_of_others()?.fold(own, Offset::min))
     }
 
     /// Whether this broker is the leader and another member of the maximal ISR still has offset
     /// `from`.
-    pub(crate) fn follower_may_have(&self, from: Offset, me: BrokerId) -> bool {
-        let others = self.starts_of_others(me);
+    pub(crate) fn follower_may_have(&self, from: Offset) -> bool {
+        let others = self.starts_of_others();
         others.is_some_and(|mut starts| starts.any(|start| start <= from))
     }
 
     /// The log start offsets of the other members of the maximal ISR; `None` if this broker is not
     /// the leader.
-    fn starts_of_others(&self, me: BrokerId) -> Option<impl Iterator<Item = Offset>> {
+    fn starts_of_others(&self) -> Option<impl Iterator<Item = Offset>> {
         let Role::Leading(leader_state) = &self.role else {
             return None;
         };
         let others = leader_state
             .maximal_isr()
-            .filter(move |broker| *broker != me);
+            .filter(|broker| *broker != self.me);
         Some(others.map(|broker| self.followers.lowest_start(broker)))
     }
 }

@@ -1,19 +1,14 @@
 //! The follower side of replication: reports the fetch position and applies the leader's responses.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_log::{LogError, ReplicaError};
 use highwater_replication::truncation_offset;
-use highwater_runtime::{error, warn};
-use highwater_types::{
-    FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary, TopicIdPartition, plant,
-};
+use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary, plant};
 
-use crate::partition::State;
-use crate::ready_set::ReadySet;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{Offsets, Partition};
 
@@ -25,17 +20,6 @@ pub(crate) const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(2);
 
 impl Partition {
-    /// The topic id and partition index.
-    pub fn key(&self) -> TopicIdPartition {
-        TopicIdPartition::new(self.topic_id(), self.name().partition)
-    }
-
-    /// Subscribes `ready_set` to changes of this partition until the caller drops it. Returns
-    /// `false` if it was already subscribed.
-    pub fn subscribe(&self, ready_set: &Arc<ReadySet>) -> bool {
-        self.lock().subscribers.subscribe(ready_set)
-    }
-
     /// The fetch position to send to the leader; `None` unless this is an online follower with a
     /// leader, and until a sync has made a truncation or the producer state from the leader durable.
     /// The leader takes a position as proof that this replica's diverged records cannot return.
@@ -84,7 +68,7 @@ impl Partition {
 
     /// Applies a fetch response from the leader of `epoch`. Ignores responses from another epoch,
     /// and records that do not start at the local log end offset (KAFKA-18991).
-    pub fn apply_fetch_result(self: &Arc<Self>, epoch: LeaderEpoch, update: FetchResult) {
+    pub fn apply_fetch_result(&self, epoch: LeaderEpoch, update: FetchResult) {
         let mut state = self.lock();
         let is_current = state.epoch == epoch;
         plant!("stale-fetch-accepted" => let is_current = true);
@@ -105,128 +89,119 @@ impl Partition {
                 replicas_clean,
                 bytes,
             } => {
-                if from != state.log.end() || self.refetch_lost_head(&mut state, log_start) {
+                if from != state.log.end() || state.refetch_lost_head(log_start) {
                     return;
                 }
                 state.cleaning.replicas = replicas_clean;
-                if !bytes.is_empty()
-                    && !self.prepare_for_compacted(&mut state, compaction, log_start)
-                {
+                if !bytes.is_empty() && !state.prepare_for_compacted(compaction, log_start) {
                     return;
                 }
-                self.append_as_follower(&mut state, segment, &bytes);
+                state.append_as_follower(segment, &bytes);
                 let end = state.log.end();
                 state.lost.on_fetch(end, bytes.is_empty());
-                let follows = self.adopt_leader_offsets(&mut state, high_watermark, log_start);
+                let follows = state.adopt_leader_offsets(high_watermark, log_start);
                 if state.log.end() > from || follows && bytes.is_empty() {
                     // The leader drops a follower's position when it responds, and may have more
                     // records. Have the fetcher send the position again.
-                    state.subscribers.notify(self.key());
+                    state.notify_subscribers();
                 }
             }
             FetchResult::Diverged(leader) => {
                 let own = state.log.end_offset_for(leader.epoch);
                 let to = truncation_offset(leader, own, state.log.end());
                 plant!("committed-never-truncated" => let to = to.max(state.offsets.high_watermark));
-                self.truncate(&mut state, to);
+                state.truncate(to);
             }
-            FetchResult::OutOfRange { start, end } => {
-                self.handle_out_of_range(&mut state, start, end)
-            }
-            FetchResult::Producers(page) => self.install_producers(&mut state, &page),
+            FetchResult::OutOfRange { start, end } => state.handle_out_of_range(start, end),
+            FetchResult::Producers(page) => state.install_producers(&page),
             FetchResult::Restart {
                 start,
                 restart_epoch,
-            } => self.restart_log(&mut state, start, restart_epoch),
+            } => state.restart_log(start, restart_epoch),
             // Wait for a metadata update, or for the leader's disk to recover.
             FetchResult::NotLeader | FetchResult::Unavailable => {}
         }
     }
 
+    /// Notifies subscribers after at most `pause`, so that the fetcher sends the position again.
+    pub fn refetch_after(&self, pause: Duration) {
+        self.lock().refetch_after(pause);
+    }
+}
+
+impl ReplicaState {
     /// Moves the log end into the leader's range of offsets, `[start, end]`.
-    fn handle_out_of_range(self: &Arc<Self>, state: &mut State, start: Offset, end: Offset) {
-        let own = state.log.end();
+    fn handle_out_of_range(&mut self, start: Offset, end: Offset) {
+        let own = self.log.end();
         if end < own {
-            self.truncate(state, end);
+            self.truncate(end);
         } else if start > own {
-            self.truncate_fully_and_start_at(state, start);
+            self.truncate_fully_and_start_at(start);
         } else {
             // The leader does not know this log's latest epoch, or did not when it responded.
-            self.notify_after(state, REFETCH_BACKOFF);
+            self.refetch_after(REFETCH_BACKOFF);
         }
     }
 
     /// Appends the leader's batches unchanged.
-    fn append_as_follower(
-        self: &Arc<Self>,
-        state: &mut State,
-        segment: SegmentBoundary,
-        bytes: &Bytes,
-    ) {
-        if !bytes.is_empty() && state.config.disk_full.load(Ordering::Relaxed) {
+    fn append_as_follower(&mut self, segment: SegmentBoundary, bytes: &Bytes) {
+        if !bytes.is_empty() && self.config.disk_full.load(Ordering::Relaxed) {
             // The remaining space is reserved for metadata, since only metadata changes can free
             // more.
             self.runtime.mark("replica.low-space");
-            return self.notify_after(state, DISK_FULL_BACKOFF);
+            return self.refetch_after(DISK_FULL_BACKOFF);
         }
         let now_ms = self.runtime.wall_ms();
-        let epoch = state.epoch;
-        match state.log.append_replicated(bytes, segment, epoch, now_ms) {
+        let epoch = self.epoch;
+        match self.log.append_replicated(bytes, segment, epoch, now_ms) {
             Ok(appended) => {
-                state.offsets.appended(appended.end);
-                state.append_sizes.push(appended.end, bytes.len() as u64);
+                self.offsets.appended(appended.end);
+                self.append_sizes.push(appended.end, bytes.len() as u64);
                 if appended.rolled {
                     self.runtime.mark("replica.rolled");
                 }
-                if state.config.fsync || appended.rolled || state.log.has_unsynced_marker() {
-                    self.start_sync(state);
+                if self.config.fsync || appended.rolled || self.log.has_unsynced_marker() {
+                    self.start_sync();
                 }
             }
             Err(ReplicaError::Full(_)) => {
                 self.runtime.mark("replica.full");
-                self.notify_after(state, REFETCH_BACKOFF);
+                self.refetch_after(REFETCH_BACKOFF);
             }
             // The log accepts records again after a sync, whose completion notifies the fetcher.
-            Err(ReplicaError::Unsynced) => self.start_sync(state),
-            Err(error) => match state.log.failure().cloned() {
-                Some(failure) => self.disk_failed(state, failure),
+            Err(ReplicaError::Unsynced) => self.start_sync(),
+            Err(error) => match self.log.failure().cloned() {
+                Some(failure) => self.disk_failed(failure),
                 None => {
                     // The records were corrupted in transit or on the leader. Refetch them.
                     self.runtime.mark("replica.batch-rejected");
-                    warn!(
-                        self.runtime,
-                        topic = %self.name().topic,
-                        partition = self.name().partition,
-                        epoch = state.epoch.0,
+                    log_replica!(
+                        warn,
+                        self,
                         "{}: fetched batch rejected: {error}",
                         self.name()
                     );
-                    self.notify_after(state, REFETCH_BACKOFF);
+                    self.refetch_after(REFETCH_BACKOFF);
                 }
             },
         }
     }
 
-    /// Notifies subscribers after at most `pause`, so that the fetcher sends the position again.
-    pub fn refetch_after(self: &Arc<Self>, pause: Duration) {
-        self.notify_after(&mut self.lock(), pause);
-    }
-
     /// See [`Self::refetch_after`]. Calls share one timer: a position may be sent twice, so a timer
     /// for each failed fetch would multiply the fetches.
-    pub(crate) fn notify_after(self: &Arc<Self>, state: &mut State, pause: Duration) {
+    pub(crate) fn refetch_after(&mut self, pause: Duration) {
         let at = self.runtime.mono() + pause;
-        if state.refetch_at.is_some_and(|pending| pending <= at) {
+        if self.refetch_at.is_some_and(|pending| pending <= at) {
             return;
         }
-        state.refetch_at = Some(at);
-        let partition = Arc::clone(self);
+        self.refetch_at = Some(at);
+        let partition = self.partition();
         self.runtime.spawn("replica-again", async move {
             partition.runtime.sleep(pause).await;
             let mut state = partition.lock();
             if state.refetch_at == Some(at) {
                 state.refetch_at = None;
-                state.subscribers.notify(partition.key());
+                state.notify_subscribers();
             }
         });
     }
@@ -234,53 +209,46 @@ impl Partition {
     /// Adopts the leader's high watermark and log start offset, bounded by the local log end.
     /// Returns whether the log start offset was adopted and is durable. If not, subscribers are
     /// notified once it is, or when a retry is due.
-    fn adopt_leader_offsets(
-        self: &Arc<Self>,
-        state: &mut State,
-        high_watermark: Offset,
-        log_start: Offset,
-    ) -> bool {
-        let (end, mut follows) = (state.log.end(), true);
-        if log_start > state.log.start() && log_start <= end {
-            match state.log.follow_start(log_start) {
+    fn adopt_leader_offsets(&mut self, high_watermark: Offset, log_start: Offset) -> bool {
+        let (end, mut follows) = (self.log.end(), true);
+        if log_start > self.log.start() && log_start <= end {
+            match self.log.follow_start(log_start) {
                 Ok(start) => {
-                    state.offsets.advance_start(start.max(state.offsets.start));
-                    self.start_sync(state);
+                    self.offsets.advance_start(start.max(self.offsets.start));
+                    self.start_sync();
                 }
                 Err(error) => {
                     follows = false;
-                    warn!(
-                        self.runtime,
-                        topic = %self.name().topic,
-                        partition = self.name().partition,
-                        epoch = state.epoch.0,
+                    log_replica!(
+                        warn,
+                        self,
                         "{}: cannot advance log start: {error}",
                         self.name()
                     );
-                    self.notify_after(state, REFETCH_BACKOFF);
+                    self.refetch_after(REFETCH_BACKOFF);
                 }
             }
         }
-        if follows && state.log.durable_start() < log_start {
+        if follows && self.log.durable_start() < log_start {
             follows = false;
-            if state.log.lacks_space_for_start() {
-                state.log.publish_start();
-                self.notify_after(state, REFETCH_BACKOFF);
+            if self.log.lacks_space_for_start() {
+                self.log.publish_start();
+                self.refetch_after(REFETCH_BACKOFF);
             } else {
-                self.start_sync(state);
+                self.start_sync();
             }
         }
-        self.commit_to(state, high_watermark.min(end));
+        self.commit_to(high_watermark.min(end));
         follows
     }
 
     /// Truncates the log to `to`, where it diverges from the leader's.
-    pub(crate) fn truncate(self: &Arc<Self>, state: &mut State, to: Offset) {
-        let (end, committed) = (state.log.end(), state.offsets.high_watermark);
+    pub(crate) fn truncate(&mut self, to: Offset) {
+        let (end, committed) = (self.log.end(), self.offsets.high_watermark);
         let now_ms = self.runtime.wall_ms();
         // After a restart the high watermark is unknown, but the metadata still records the unclean
         // election.
-        let why = if state.began_uncleanly() {
+        let why = if self.began_uncleanly() {
             "records are lost unless another replica has them (unclean leader election)"
         } else {
             "the records were not committed and the new leader does not have them"
@@ -288,90 +256,75 @@ impl Partition {
         let cut = if to < committed {
             // Readers may have the committed records memory-mapped, so no file may be shortened.
             self.runtime.mark("replica.lost-committed");
-            error!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                epoch = state.epoch.0,
+            log_replica!(
+                error,
+                self,
                 "partition {}: the new leader lacks committed records: those from offset {to} to \
                  {committed} are lost (unclean leader election)",
                 self.name()
             );
-            state.log.truncate_keeping_files(to, now_ms)
+            self.log.truncate_keeping_files(to, now_ms)
         } else {
-            state.log.truncate_to(to, now_ms)
+            self.log.truncate_to(to, now_ms)
         };
         match cut {
             Ok(new_end) => {
                 self.runtime.mark("replica.truncated");
                 if new_end < end {
-                    let truncated = &state.config.counters.truncated_records;
+                    let truncated = &self.config.counters.truncated_records;
                     truncated.add(end.since(new_end));
-                    warn!(
-                        self.runtime,
-                        topic = %self.name().topic,
-                        partition = self.name().partition,
-                        epoch = state.epoch.0,
+                    log_replica!(
+                        warn,
+                        self,
                         "partition {}: truncated from offset {end} to {new_end}: {why}",
                         self.name()
                     );
                 }
-                state.offsets.truncate(state.log.start(), new_end);
-                self.update_last_stable(state);
-                state.append_sizes.truncate(new_end);
-                state.lost.on_truncation(new_end);
-                self.start_sync(state);
-                state.subscribers.notify(self.key());
+                self.offsets.truncate(self.log.start(), new_end);
+                self.update_last_stable();
+                self.append_sizes.truncate(new_end);
+                self.lost.on_truncation(new_end);
+                self.start_sync();
+                self.notify_subscribers();
             }
-            Err(error) => self.truncation_failed(state, &error),
+            Err(error) => self.truncation_failed(&error),
         }
     }
 
     /// Discards the log and restarts it at `start`, because the leader's log starts after the local
     /// log end. Returns whether that succeeded. Kafka: `truncateFullyAndStartAt`.
-    pub(crate) fn truncate_fully_and_start_at(
-        self: &Arc<Self>,
-        state: &mut State,
-        start: Offset,
-    ) -> bool {
+    pub(crate) fn truncate_fully_and_start_at(&mut self, start: Offset) -> bool {
         let now_ms = self.runtime.wall_ms();
-        match state.log.reset_to(start, now_ms) {
+        match self.log.reset_to(start, now_ms) {
             Ok(()) => {
                 self.runtime.mark("replica.restarted");
                 let offsets = Offsets::at(start, start);
                 plant!("restart-keeps-watermark" => let offsets = Offsets {
-                    high_watermark: state.offsets.high_watermark,
+                    high_watermark: self.offsets.high_watermark,
                     ..offsets
                 });
-                state.offsets = offsets;
-                state.offsets.check();
-                state.append_sizes.truncate(start);
-                self.start_sync(state);
-                state.subscribers.notify(self.key());
+                self.offsets = offsets;
+                self.offsets.check();
+                self.append_sizes.truncate(start);
+                self.start_sync();
+                self.notify_subscribers();
                 true
             }
             Err(error) => {
-                self.truncation_failed(state, &error);
+                self.truncation_failed(&error);
                 false
             }
         }
     }
 
-    pub(crate) fn truncation_failed(self: &Arc<Self>, state: &mut State, error: &LogError) {
-        match state.log.failure().cloned() {
-            Some(failure) => self.disk_failed(state, failure),
+    pub(crate) fn truncation_failed(&mut self, error: &LogError) {
+        match self.log.failure().cloned() {
+            Some(failure) => self.disk_failed(failure),
             // Retried after a sync, or once there is space.
             None => {
-                warn!(
-                    self.runtime,
-                    topic = %self.name().topic,
-                    partition = self.name().partition,
-                    epoch = state.epoch.0,
-                    "{}: truncation deferred: {error}",
-                    self.name()
-                );
-                self.start_sync(state);
-                self.notify_after(state, REFETCH_BACKOFF);
+                log_replica!(warn, self, "{}: truncation deferred: {error}", self.name());
+                self.start_sync();
+                self.refetch_after(REFETCH_BACKOFF);
             }
         }
     }

@@ -81,9 +81,9 @@ impl GroupCommit {
     }
 
     /// Adds `partition` to the next commit, which includes what is appended until it begins.
-    pub(crate) fn enqueue(self: &Arc<Self>, partition: &Arc<Partition>) {
+    pub(crate) fn enqueue(self: &Arc<Self>, partition: &Weak<Partition>) {
         let mut state = self.state.lock();
-        state.queue.push(Arc::downgrade(partition));
+        state.queue.push(Weak::clone(partition));
         if !std::mem::replace(&mut state.is_committing, true) {
             self.runtime
                 .spawn("journal-commit", Arc::clone(self).run_commits());
@@ -142,7 +142,7 @@ fn add(partition: &Arc<Partition>, commit: &mut Commit) -> Option<SyncDone> {
     let done = is_online.then(|| state.log.begin_commit(commit)).flatten();
     if done.is_none() {
         state.sync.end_job(partition.runtime.mono());
-        partition.continue_sync(state);
+        state.continue_sync();
     }
     done
 }
@@ -152,8 +152,8 @@ fn finish(partition: &Arc<Partition>, done: SyncDone, is_durable: bool) {
     let duration = state.sync.end_job(partition.runtime.mono());
     state.config.counters.fsyncs.observe(duration);
     state.log.finish_commit(done, is_durable);
-    partition.on_synced(state);
-    partition.continue_sync(state);
+    state.on_synced();
+    state.continue_sync();
 }
 
 /// Fsyncs the journaled records of `partition`, while its commits continue if possible.
@@ -165,7 +165,7 @@ async fn flush(partition: &Arc<Partition>) {
             return;
         }
         let Some(job) = state.log.begin_flush(state.sync.is_flushing()) else {
-            return partition.start_sync(state);
+            return state.start_sync();
         };
         state.sync.begin_flush(partition.runtime.mono());
         job
@@ -177,9 +177,9 @@ async fn flush(partition: &Arc<Partition>) {
     match result {
         _ if state.lifecycle.is_deleted() => {}
         Ok(done) => state.log.finish_flush(done),
-        Err(failure) => partition.sync_failed(state, failure),
+        Err(failure) => state.sync_failed(failure),
     }
     if state.sync.end_flush() {
-        partition.continue_sync(state);
+        state.continue_sync();
     }
 }

@@ -1,14 +1,11 @@
 //! The leader side of replication: tracks follower positions and serves follower fetches.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use highwater_replication::ReplicaOffsets;
-use highwater_runtime::error;
 use highwater_types::{BrokerId, FetchResult, Offset, ReplicaPosition, plant};
 
 use crate::Partition;
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
 impl Partition {
@@ -51,14 +48,14 @@ impl Partition {
         let joins = !leader_state.isr_state().in_sync.contains(&broker);
         state.log.skip_segments(position.next_segment);
         if state.log.is_compacted() {
-            self.update_follower_clean(&mut state, broker, position.compaction.clean);
+            state.update_follower_clean(broker, position.compaction.clean);
         }
         if state.followers.update_start(broker, position.log_start) {
             // `Partition::delete_records` may be waiting for this follower's log start offset to
             // advance.
-            state.subscribers.notify(self.key());
+            state.notify_subscribers();
         }
-        self.advance_high_watermark(&mut state);
+        state.advance_high_watermark();
         joins && position.end >= state.offsets.high_watermark
     }
 
@@ -66,7 +63,7 @@ impl Partition {
     /// records. Returns `None` if the follower is up to date or cannot be served yet; subscribers
     /// are notified when that changes.
     pub fn read_for_follower(
-        self: &Arc<Self>,
+        &self,
         asker: BrokerId,
         position: &ReplicaPosition,
         bytes_max: usize,
@@ -92,10 +89,10 @@ impl Partition {
                 restart_epoch,
             });
         }
-        if let Some(mismatch) = self.check_position(&state, position) {
+        if let Some(mismatch) = state.check_position(position) {
             return Some(mismatch);
         }
-        if let Some(page) = self.read_producers(&mut state, position) {
+        if let Some(page) = state.read_producers(position) {
             return Some(FetchResult::Producers(page));
         }
         let high_watermark = state.offsets.high_watermark;
@@ -110,7 +107,7 @@ impl Partition {
         let (segment, bytes) = if position.end == end {
             (boundary, Bytes::new())
         } else {
-            if !self.ensure_in_memory(&mut state, asker, position.end, bytes_max) {
+            if !state.ensure_in_memory(asker, position.end, bytes_max) {
                 return None;
             }
             match state.log.replica_read(position.end, bytes_max) {
@@ -121,16 +118,9 @@ impl Partition {
                         .on_failed_replica_read(position.end, bytes_max)
                     {
                         let name = self.name();
-                        error!(
-                            self.runtime,
-                            topic = %name.topic,
-                            partition = name.partition,
-                            epoch = state.epoch.0,
-                            "{name}: read for a follower failed: {error}"
-                        );
+                        log_replica!(error, state, "{name}: read for a follower failed: {error}");
                     }
-                    drop(state);
-                    self.on_read_error(error);
+                    state.on_read_error(error);
                     return Some(FetchResult::Unavailable);
                 }
             }
@@ -145,26 +135,28 @@ impl Partition {
             bytes,
         })
     }
+}
 
+impl ReplicaState {
     /// Returns the response for a follower at `position` that is out of range or has diverged.
-    fn check_position(&self, state: &State, position: &ReplicaPosition) -> Option<FetchResult> {
-        let (start, end) = (state.log.start(), state.log.end());
+    fn check_position(&self, position: &ReplicaPosition) -> Option<FetchResult> {
+        let (start, end) = (self.log.start(), self.log.end());
         if position.end < start {
             return Some(FetchResult::OutOfRange { start, end });
         }
         let last_epoch = position.last_epoch;
         plant!("divergence-ignored" => let last_epoch = None);
         plant!("unknown-epoch-passes" => let last_epoch = last_epoch.filter(|last| {
-            state.log.end_offset_for(*last).is_none_or(|it| it.epoch == *last)
+            self.log.end_offset_for(*last).is_none_or(|it| it.epoch == *last)
         }));
         if let Some(last) = last_epoch {
-            match state.log.end_offset_for(last) {
+            match self.log.end_offset_for(last) {
                 Some(ours) if ours.epoch == last && ours.end_offset >= position.end => {}
                 Some(ours) => return Some(FetchResult::Diverged(ours)),
                 None => return Some(FetchResult::OutOfRange { start, end }),
             }
         }
-        if let Some(ours) = state.diverged_basis(position) {
+        if let Some(ours) = self.diverged_basis(position) {
             self.runtime.mark("replica.basis-diverged");
             return Some(FetchResult::Diverged(ours));
         }
@@ -176,35 +168,27 @@ impl Partition {
 
     /// Returns whether the records at `from` are in the page cache. If not, starts a prefetch and
     /// notifies subscribers when it completes, so that no core blocks on the disk.
-    fn ensure_in_memory(
-        self: &Arc<Self>,
-        state: &mut State,
-        asker: BrokerId,
-        from: Offset,
-        bytes_max: usize,
-    ) -> bool {
-        if let Some(is_finished) = state.followers.poll_prefetch(asker, from) {
+    fn ensure_in_memory(&mut self, asker: BrokerId, from: Offset, bytes_max: usize) -> bool {
+        if let Some(is_finished) = self.followers.poll_prefetch(asker, from) {
             return is_finished;
         }
-        let Some(fetching) = state.log.prefetch(&self.runtime, from, bytes_max) else {
+        let Some(fetching) = self.log.prefetch(&self.runtime, from, bytes_max) else {
             return true;
         };
         self.runtime.mark("replica.cold-read");
         let now = self.runtime.mono();
-        state.followers.begin_prefetch(asker, from, now);
-        let partition = Arc::clone(self);
+        self.followers.begin_prefetch(asker, from, now);
+        let partition = self.partition();
         self.runtime.spawn("replica-fetch", async move {
             // The read that follows reports any error.
             let _ = fetching.await;
             let mut state = partition.lock();
             state.followers.finish_prefetch(asker, from);
-            state.subscribers.notify(partition.key());
+            state.notify_subscribers();
         });
         false
     }
-}
 
-impl State {
     /// Whether the follower's log at `position` has not diverged: this log has the follower's
     /// latest epoch, and that epoch ends here at or after the follower's log end offset.
     fn agrees_with(&self, position: &ReplicaPosition) -> bool {

@@ -9,6 +9,19 @@
 
 #![forbid(unsafe_code)]
 
+/// Logs at `$level` with the topic, partition and leader epoch of a `ReplicaState` as fields.
+macro_rules! log_replica {
+    ($level:ident, $state:expr, $($message:tt)+) => {
+        highwater_runtime::$level!(
+            $state.runtime,
+            topic = %$state.name().topic,
+            partition = $state.name().partition,
+            epoch = $state.epoch.0,
+            $($message)+
+        )
+    };
+}
+
 mod append;
 mod append_sizes;
 mod cleaner;
@@ -34,6 +47,7 @@ mod producer_transfer;
 mod read;
 mod read_replica;
 mod ready_set;
+mod replica_state;
 mod restart;
 mod retention;
 mod role;

@@ -5,7 +5,7 @@ use highwater_record::{Flags, StagedBatch};
 use highwater_runtime::metrics::{Counter, Histogram};
 use highwater_types::{BrokerId, LeaderEpoch, Offset};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{Offsets, Partition};
 
@@ -110,30 +110,6 @@ pub struct LeaderSample {
 }
 
 impl Partition {
-    /// Counts the ISR change or the election that `wanted`, in which this broker leads, brings.
-    pub(crate) fn count_leader_change(
-        &self,
-        state: &State,
-        wanted: &PartitionState,
-        is_same_epoch: bool,
-    ) {
-        let counters = &state.config.counters;
-        match &state.role {
-            Role::Leading(leader) => {
-                let before = leader.isr_state();
-                if wanted.partition_epoch > before.epoch {
-                    counters.count_isr_change(&before.in_sync, &wanted.in_sync);
-                }
-            }
-            // The first leader of a partition is not elected.
-            _ if is_same_epoch || wanted.leader_epoch == LeaderEpoch(0) => {}
-            _ => {
-                let is_preferred = wanted.replicas.first() == Some(&self.me.0);
-                counters.count_election(wanted.unclean == wanted.leader_epoch, is_preferred);
-            }
-        }
-    }
-
     /// Describes this replica, and resets its [`AppendCounts`]: the caller keeps their sum, which
     /// then does not decrease when a replica moves to another broker.
     pub fn take_sample(&self) -> ReplicaSample {
@@ -159,7 +135,7 @@ impl Partition {
                     let end: Offset = end.unwrap_or(leader.epoch_start_offset());
                     (*id, offsets.end.0.saturating_sub(end.0))
                 };
-                let followers = isr.replicas.iter().filter(|id| **id != self.me.0);
+                let followers = isr.replicas.iter().filter(|id| **id != state.me);
                 Some(LeaderSample {
                     epoch: state.epoch,
                     in_sync_count: isr.in_sync.len(),
@@ -177,6 +153,27 @@ impl Partition {
             dirty_and_sealed_bytes,
             leader,
             appended: std::mem::take(&mut state.append_counts),
+        }
+    }
+}
+
+impl ReplicaState {
+    /// Counts the ISR change or the election that `wanted`, in which this broker leads, brings.
+    pub(crate) fn count_leader_change(&self, wanted: &PartitionState, is_same_epoch: bool) {
+        let counters = &self.config.counters;
+        match &self.role {
+            Role::Leading(leader) => {
+                let before = leader.isr_state();
+                if wanted.partition_epoch > before.epoch {
+                    counters.count_isr_change(&before.in_sync, &wanted.in_sync);
+                }
+            }
+            // The first leader of a partition is not elected.
+            _ if is_same_epoch || wanted.leader_epoch == LeaderEpoch(0) => {}
+            _ => {
+                let is_preferred = wanted.replicas.first() == Some(&self.me);
+                counters.count_election(wanted.unclean == wanted.leader_epoch, is_preferred);
+            }
         }
     }
 }

@@ -1,8 +1,6 @@
 //! Packs and measures a partition's segments: reads them on a thread pool, and takes the partition lock
 //! only to choose a segment and to swap its file (ADR 29).
 
-use std::sync::Arc;
-
 use highwater_batch::Codec;
 use highwater_log::{
     BatchCodec, CleanError, EncodedBatch, EncodedLimits, PackStep, ReadError, SegmentCompression,
@@ -12,7 +10,7 @@ use highwater_metadata::settings::{Compression, TopicSettings};
 use highwater_runtime::Pool;
 use highwater_types::{Offset, plant};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::{Partition, Pressure};
 
 /// How many bytes of the tail cache are offered to one step of the packer, which reads 1 MiB of frames.
@@ -89,7 +87,7 @@ impl Partition {
     #[must_use]
     pub fn has_segment_to_pack(&self) -> bool {
         let state = self.lock();
-        let (committed, now_ms) = (state.offsets.high_watermark, self.packing_time(&state));
+        let (committed, now_ms) = (state.offsets.high_watermark, state.packing_time());
         state.check_writable().is_ok() && state.log.has_segment_to_pack(committed, now_ms)
     }
 
@@ -150,17 +148,17 @@ impl Partition {
     ///
     /// # Errors
     /// See [`CleanError`]. A corrupt segment has been queued for repair.
-    pub async fn pack_segment(self: &Arc<Self>) -> Result<Option<(u64, u64)>, CleanError> {
+    pub async fn pack_segment(&self) -> Result<Option<(u64, u64)>, CleanError> {
         let packed = self.try_pack_segment().await;
         self.lock().packing.has_failed = !matches!(packed, Ok(_) | Err(CleanError::Changed));
         packed
     }
 
-    async fn try_pack_segment(self: &Arc<Self>) -> Result<Option<(u64, u64)>, CleanError> {
+    async fn try_pack_segment(&self) -> Result<Option<(u64, u64)>, CleanError> {
         let packer = {
             let mut state = self.lock();
             state.check_writable()?;
-            let (committed, now_ms) = (state.offsets.high_watermark, self.packing_time(&state));
+            let (committed, now_ms) = (state.offsets.high_watermark, state.packing_time());
             state.log.begin_packing(committed, now_ms)?
         };
         let Some(packer) = packer else {
@@ -179,8 +177,8 @@ impl Partition {
         self.runtime.mark("packed.written");
         let swapped = state.log.swap_packed(new);
         match state.log.failure().cloned() {
-            Some(failure) => self.disk_failed(&mut state, failure),
-            None => self.start_sync(&mut state),
+            Some(failure) => state.disk_failed(failure),
+            None => state.start_sync(),
         }
         swapped?;
         self.runtime.mark("packed.swapped");
@@ -207,7 +205,7 @@ impl Partition {
                 if !matches!(error, ReadError::Disk(_)) {
                     self.lock().log.keep_plain(&packer);
                 }
-                self.on_read_error(error.clone());
+                self.lock().on_read_error(error.clone());
             })?;
             {
                 // Under the lock, because the directory of a deleted partition may get a new owner.
@@ -234,6 +232,6 @@ impl Partition {
 
 /// A partial file takes space and frees none, so it does not grow while disk space is short. A retention limit
 /// does not stop it, because a partition normally stays at that limit.
-fn may_extend(state: &State) -> bool {
+fn may_extend(state: &ReplicaState) -> bool {
     state.config.packer.disk_pressure() == Pressure::Low && state.check_writable().is_ok()
 }

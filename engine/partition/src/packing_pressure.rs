@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_types::{BrokerId, Offset, ReplicaPosition, TopicId, TopicIdPartition};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{Partition, ReadySet};
 
@@ -67,7 +67,7 @@ impl Partition {
         let mut state = self.lock();
         state.packing.retention_pressure = pressure;
         if pressure > Pressure::Low {
-            self.wake_packer(&state, state.offsets.high_watermark, i64::MAX);
+            state.wake_packer(state.offsets.high_watermark, i64::MAX);
         }
     }
 
@@ -114,7 +114,7 @@ impl Partition {
             }
             _ => return false,
         };
-        let must_wait = self.wake_packer(&state, state.offsets.high_watermark, now_ms);
+        let must_wait = state.wake_packer(state.offsets.high_watermark, now_ms);
         if must_wait {
             self.runtime.mark("packed.awaited");
         }
@@ -138,39 +138,35 @@ impl Partition {
     pub async fn await_packed(&self, end: Offset) {
         let must_wait = || {
             let state = self.lock();
-            self.wake_packer(
-                &state,
-                end.min(state.offsets.high_watermark),
-                self.packing_time(&state),
-            )
+            state.wake_packer(end.min(state.offsets.high_watermark), state.packing_time())
         };
         while must_wait() {
             self.runtime.sleep(PACKER_POLL_INTERVAL).await;
         }
     }
+}
 
+impl ReplicaState {
     /// The wall-clock time by which `segment.compression.delay.ms` is judged.
-    pub(crate) fn packing_time(&self, state: &State) -> i64 {
-        match state.pressure() {
+    pub(crate) fn packing_time(&self) -> i64 {
+        match self.pressure() {
             Pressure::Low => self
                 .runtime
                 .wall_ms()
-                .max(state.packing.copy_time_ms.unwrap_or(i64::MIN)),
+                .max(self.packing.copy_time_ms.unwrap_or(i64::MIN)),
             Pressure::High | Pressure::Critical => i64::MAX,
         }
     }
 
     /// Returns whether the packer has a backlog below `end`, and wakes it if so.
-    fn wake_packer(&self, state: &State, end: Offset, now_ms: i64) -> bool {
-        let has_backlog = state.can_pack() && state.log.has_packing_backlog(end, now_ms);
+    fn wake_packer(&self, end: Offset, now_ms: i64) -> bool {
+        let has_backlog = self.can_pack() && self.log.has_packing_backlog(end, now_ms);
         if has_backlog {
-            state.config.packer.wakeup.notify(self.key());
+            self.config.packer.wakeup.notify(self.key);
         }
         has_backlog
     }
-}
 
-impl State {
     pub(crate) fn can_pack(&self) -> bool {
         !self.packing.has_failed && self.check_writable().is_ok()
     }

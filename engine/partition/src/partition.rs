@@ -8,24 +8,12 @@ use std::time::Duration;
 use highwater_journal::Journal;
 use highwater_log::{Log, LogCheckpoint, LogConfig, PageCacheTrust};
 use highwater_runtime::{Kv, Lock, Runtime};
-use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicIdPartition, TopicPartition};
 
-use crate::append_sizes::AppendSizes;
-use crate::compaction::Cleaning;
-use crate::delayed_fetch::DelayedFetches;
-use crate::delayed_produce::DelayedProduces;
-use crate::followers::Followers;
-use crate::leader_transfer::LeaderTransfer;
-use crate::lifecycle::{Lifecycle, Status};
-use crate::lost_ranges::LostRanges;
-use crate::packing_pressure::{PackerSignal, PackingState};
-use crate::ready_set::{ReadySet, Subscribers};
-use crate::role::Role;
-use crate::suspect_segments::SuspectSegments;
-use crate::sync_state::SyncState;
-use crate::tail::{TailCache, TailMemory};
-use crate::verification::Verifications;
-use crate::{AckError, AppendCounts, GroupCommit, Offsets, PartitionCounters};
+use crate::replica_state::ReplicaState;
+use crate::{
+    AckError, GroupCommit, Offsets, PackerSignal, PartitionCounters, ReadySet, Status, TailMemory,
+};
 
 /// The settings of a partition; changed at run time by [`Partition::reconfigure`].
 #[derive(Clone, Debug)]
@@ -69,47 +57,10 @@ impl PartitionConfig {
 
 /// This broker's replica of one topic partition. Shared by all cores.
 pub struct Partition {
-    /// This broker's id and incarnation.
-    pub(crate) me: (BrokerId, u64),
     name: TopicPartition,
     topic_id: TopicId,
     pub(crate) runtime: Runtime,
-    pub(crate) kv: Option<Kv>,
-    state: Lock<State>,
-}
-
-/// The state protected by the partition lock.
-pub(crate) struct State {
-    pub(crate) log: Log,
-    pub(crate) config: PartitionConfig,
-    pub(crate) lifecycle: Lifecycle,
-    /// The latest leader epoch in the metadata.
-    pub(crate) epoch: LeaderEpoch,
-    /// The leader epoch of the latest unclean election ([`PartitionState::unclean`]).
-    ///
-    /// [`PartitionState::unclean`]: highwater_metadata::PartitionState
-    pub(crate) unclean: LeaderEpoch,
-    pub(crate) role: Role,
-    /// Whether the metadata lists this replica in the ISR.
-    pub(crate) is_in_sync: bool,
-    /// When the pending timer of [`Partition::refetch_after`] fires.
-    pub(crate) refetch_at: Option<Duration>,
-    pub(crate) offsets: Offsets,
-    pub(crate) delayed_produces: DelayedProduces,
-    pub(crate) delayed_fetches: DelayedFetches,
-    /// The ready sets to notify whenever this partition changes.
-    pub(crate) subscribers: Subscribers,
-    pub(crate) followers: Followers,
-    pub(crate) transfer: LeaderTransfer,
-    pub(crate) tail: TailCache,
-    pub(crate) cleaning: Cleaning,
-    pub(crate) packing: PackingState,
-    pub(crate) verifications: Verifications,
-    pub(crate) sync: SyncState,
-    pub(crate) lost: LostRanges,
-    pub(crate) suspects: SuspectSegments,
-    pub(crate) append_sizes: AppendSizes,
-    pub(crate) append_counts: AppendCounts,
+    state: Lock<ReplicaState>,
 }
 
 impl fmt::Debug for Partition {
@@ -127,51 +78,15 @@ impl Partition {
         me: BrokerId,
         runtime: &Runtime,
         kv: Option<&Kv>,
-        mut log: Log,
+        log: Log,
         config: PartitionConfig,
     ) -> Arc<Self> {
-        // The high watermark is not persisted: it starts at the log start and replication advances
-        // it.
-        let mut offsets = Offsets::at(log.start(), log.start());
-        offsets.appended(log.end());
-        let (name, topic_id) = (log.name().clone(), log.topic_id());
-        let mut suspects = SuspectSegments::default();
-        suspects.on_open(log.segments());
-        log.set_journal(config.journal());
         let group_commit = config.group_commit.clone();
-        let state = State {
-            lifecycle: Lifecycle::default(),
-            epoch: LeaderEpoch(0),
-            unclean: LeaderEpoch(0),
-            role: Role::Idle,
-            is_in_sync: false,
-            refetch_at: None,
-            offsets,
-            delayed_produces: DelayedProduces::default(),
-            delayed_fetches: DelayedFetches::default(),
-            subscribers: Subscribers::default(),
-            followers: Followers::default(),
-            transfer: LeaderTransfer::default(),
-            tail: TailCache::new(&config.tails),
-            verifications: Verifications::default(),
-            cleaning: Cleaning::default(),
-            packing: PackingState::default(),
-            sync: SyncState::default(),
-            lost: LostRanges::default(),
-            append_sizes: AppendSizes::default(),
-            append_counts: AppendCounts::default(),
-            suspects,
-            config,
-            log,
-        };
-        let (runtime, kv) = (runtime.clone(), kv.cloned());
-        let partition = Arc::new(Self {
-            me: (me, runtime.incarnation()),
-            name,
-            topic_id,
-            runtime,
-            kv,
-            state: Lock::new(state),
+        let partition = Arc::new_cyclic(|partition| Self {
+            name: log.name().clone(),
+            topic_id: log.topic_id(),
+            runtime: runtime.clone(),
+            state: Lock::new(ReplicaState::new(partition, me, runtime, kv, log, config)),
         });
         if let Some(group_commit) = group_commit {
             group_commit.register(&partition);
@@ -187,6 +102,17 @@ impl Partition {
     /// The topic id.
     pub fn topic_id(&self) -> TopicId {
         self.topic_id
+    }
+
+    /// The topic id and partition index.
+    pub fn key(&self) -> TopicIdPartition {
+        TopicIdPartition::new(self.topic_id(), self.name().partition)
+    }
+
+    /// Subscribes `ready_set` to changes of this partition until the caller drops it. Returns
+    /// `false` if it was already subscribed.
+    pub fn subscribe(&self, ready_set: &Arc<ReadySet>) -> bool {
+        self.lock().subscribers.subscribe(ready_set)
     }
 
     /// A consistent snapshot of the watermarks.
@@ -221,7 +147,7 @@ impl Partition {
     }
 
     /// Applies changed settings.
-    pub fn reconfigure(self: &Arc<Self>, config: PartitionConfig) {
+    pub fn reconfigure(&self, config: PartitionConfig) {
         let mut state = self.lock();
         state.log.reconfigure(config.log.clone());
         state.log.set_journal(config.journal());
@@ -229,9 +155,9 @@ impl Partition {
         state.config = config;
         if is_promoted {
             // Records acknowledged under `durability=replicated` must now be fsynced.
-            self.start_sync(&mut state);
+            state.start_sync();
         }
-        self.advance_high_watermark(&mut state);
+        state.advance_high_watermark();
     }
 
     /// Marks the partition deleted, wakes its delayed fetches and fails its delayed produces.
@@ -245,7 +171,7 @@ impl Partition {
         state.delayed_produces.fail_all(&AckError::Deleted);
         state.tail.clear();
         state.log.discard_partial_files();
-        state.subscribers.notify(self.key());
+        state.notify_subscribers();
     }
 
     /// Syncs and closes the log for a clean shutdown. Later appends and replication are rejected,
@@ -255,7 +181,7 @@ impl Partition {
     /// They may have been acknowledged, and the next startup would not know that they had existed.
     ///
     /// On a nearly full disk no producer snapshot is written; the next startup replays the log.
-    pub async fn close(self: &Arc<Self>) -> LogCheckpoint {
+    pub async fn close(&self) -> LogCheckpoint {
         self.lock().log.set_journal(None);
         self.sync_now().await;
         // The clean-shutdown marker, the next startup and offset commits need the rest.
@@ -278,7 +204,7 @@ impl Partition {
         checkpoint
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ReplicaState> {
         self.state.lock()
     }
 }

@@ -7,14 +7,11 @@
 //!                        +--> leaves the ISR and ELR; their last member leads without the state
 //! ```
 
-use std::sync::Arc;
-
-use highwater_runtime::warn;
 use highwater_types::{Knob, ProducerPage, ReplicaPosition, plant};
 
 use crate::Partition;
 use crate::follower::REFETCH_BACKOFF;
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
 /// The producers in one page, which then takes at most 4.2 MB.
@@ -25,49 +22,43 @@ impl Partition {
     pub fn lacks_producers(&self) -> bool {
         self.lock().log.producers().missing_from().is_some()
     }
+}
 
+impl ReplicaState {
     /// Returns the page that the follower at `position` requests, if the log can supply it there.
-    pub(crate) fn read_producers(
-        &self,
-        state: &mut State,
-        position: &ReplicaPosition,
-    ) -> Option<ProducerPage> {
+    pub(crate) fn read_producers(&mut self, position: &ReplicaPosition) -> Option<ProducerPage> {
         let from = position
             .missing_producers
             .filter(|_| !position.requests_log_start())?;
-        state
-            .log
+        self.log
             .read_producers(position.end, from, PAGE_PRODUCERS_MAX.get())
     }
 
     /// Applies a page from the leader, and notifies the fetcher when the next request is due.
-    pub(crate) fn install_producers(self: &Arc<Self>, state: &mut State, page: &ProducerPage) {
+    pub(crate) fn install_producers(&mut self, page: &ProducerPage) {
         plant!("producers-not-copied" => {
-            state.log.accept_producer_loss();
-            return state.subscribers.notify(self.key());
+            self.log.accept_producer_loss();
+            return self.notify_subscribers();
         });
-        if !state.log.install_producers(page) {
-            return self.notify_after(state, REFETCH_BACKOFF);
+        if !self.log.install_producers(page) {
+            return self.refetch_after(REFETCH_BACKOFF);
         }
         self.runtime.mark("replica.producers-copied");
-        self.update_last_stable(state);
-        self.start_sync(state);
-        state.subscribers.notify(self.key());
+        self.update_last_stable();
+        self.start_sync();
+        self.notify_subscribers();
     }
 
     /// Continues with the producer state that is left, if this replica leads.
-    pub(crate) fn accept_producer_loss(&self, state: &mut State) {
-        if !matches!(state.role, Role::Leading(_)) || state.log.producers().missing_from().is_none()
-        {
+    pub(crate) fn accept_producer_loss(&mut self) {
+        if !matches!(self.role, Role::Leading(_)) || self.log.producers().missing_from().is_none() {
             return;
         }
-        state.log.accept_producer_loss();
+        self.log.accept_producer_loss();
         self.runtime.mark("partition.producers-lost");
-        warn!(
-            self.runtime,
-            topic = %self.name().topic,
-            partition = self.name().partition,
-            epoch = state.epoch.0,
+        log_replica!(
+            warn,
+            self,
             "partition {}: the producer state is incomplete and no other replica is in the ISR or \
              ELR; the retry of a deleted or corrupt batch may be stored again",
             self.name()

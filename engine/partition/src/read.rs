@@ -15,7 +15,7 @@ use highwater_replication::LeaderState;
 use highwater_runtime::DiskError;
 use highwater_types::{EpochEnd, LeaderEpoch, Offset, Position, plant};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{DelayedFetch, OffsetError, Offsets, Partition};
 
@@ -243,7 +243,7 @@ impl Partition {
         let follows_until = state.followers.start_deadline(state.config.lag_max);
         if from < offsets.start
             && self.runtime.mono() < follows_until
-            && state.follower_may_have(from, self.me.0)
+            && state.follower_may_have(from)
         {
             // The next leader may still have these records. A client that gets OFFSET_OUT_OF_RANGE
             // resets its position, and would skip them or read others twice. After the time limit,
@@ -272,7 +272,7 @@ impl Partition {
         }
         let needs_aborts = isolation == Isolation::ReadCommitted;
         plant!("aborts-not-listed" => let needs_aborts = false);
-        let aborts = |state: &State, end| {
+        let aborts = |state: &ReplicaState, end| {
             if needs_aborts {
                 state.aborted_from(from, end)
             } else {
@@ -357,7 +357,7 @@ impl Partition {
             });
             Ok((bytes, aborted?))
         });
-        let (bytes, aborted) = checked.map_err(|error| self.on_read_error(error))?;
+        let (bytes, aborted) = checked.map_err(|error| self.lock().on_read_error(error))?;
         Ok(Lookup::Done(Readable::Stored {
             bytes,
             seed,
@@ -491,7 +491,7 @@ impl Drop for Parked {
     }
 }
 
-impl State {
+impl ReplicaState {
     /// Whether the high watermark is still below the start of this leader's epoch, so that a
     /// previous leader may have committed more (KIP-207).
     pub(crate) fn may_lack_commits(&self) -> bool {

@@ -6,14 +6,11 @@
 //! ```
 //! The leader gives the order, because only it knows that no ISR expansion is in flight.
 
-use std::sync::Arc;
-
-use highwater_runtime::warn;
 use highwater_types::{BrokerId, CompactionState, LeaderEpoch, Offset, ReplicaPosition};
 
 use crate::Partition;
 use crate::follower::REFETCH_BACKOFF;
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
 impl Partition {
@@ -25,31 +22,28 @@ impl Partition {
         state.cleaning.requests_restart
             || (has_resigned && state.log.producers().missing_from().is_some())
     }
+}
 
+impl ReplicaState {
     /// Applies [`highwater_types::FetchResult::Restart`], unless it was applied before.
-    pub(crate) fn restart_log(
-        self: &Arc<Self>,
-        state: &mut State,
-        start: Offset,
-        restart_epoch: LeaderEpoch,
-    ) {
-        let (mark, why) = if state.cleaning.requests_restart {
+    pub(crate) fn restart_log(&mut self, start: Offset, restart_epoch: LeaderEpoch) {
+        let (mark, why) = if self.cleaning.requests_restart {
             (
                 "replica.unrepairable-restarted",
                 "a corrupt segment cannot be repaired from the other replicas' compacted logs",
             )
-        } else if state.log.compaction().restart_epoch != restart_epoch {
+        } else if self.log.compaction().restart_epoch != restart_epoch {
             (
                 "replica.restarted-after-unclean",
                 "the log may have values that were lost in an unclean leader election",
             )
         } else {
-            return self.notify_after(state, REFETCH_BACKOFF);
+            return self.refetch_after(REFETCH_BACKOFF);
         };
-        if self.discard_log(state, start, why) {
+        if self.discard_log(start, why) {
             self.runtime.mark(mark);
-            let own = state.log.pending_compaction();
-            state.log.adopt_compaction(CompactionState {
+            let own = self.log.pending_compaction();
+            self.log.adopt_compaction(CompactionState {
                 restart_epoch,
                 ..own
             });
@@ -57,24 +51,17 @@ impl Partition {
     }
 
     /// Discards the log in order to fetch it again from `start`. Returns whether that succeeded.
-    pub(crate) fn discard_log(
-        self: &Arc<Self>,
-        state: &mut State,
-        start: Offset,
-        why: &str,
-    ) -> bool {
-        let (end, is_blank) = (state.log.end(), state.log.is_blank());
-        if !self.truncate_fully_and_start_at(state, start) {
+    pub(crate) fn discard_log(&mut self, start: Offset, why: &str) -> bool {
+        let (end, is_blank) = (self.log.end(), self.log.is_blank());
+        if !self.truncate_fully_and_start_at(start) {
             return false;
         }
-        state.lost.on_discard(end);
-        state.cleaning.requests_restart = false;
+        self.lost.on_discard(end);
+        self.cleaning.requests_restart = false;
         if !is_blank {
-            warn!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                epoch = state.epoch.0,
+            log_replica!(
+                warn,
+                self,
                 "partition {}: {why}; discarded the log, which ended at offset {end}, and fetching \
                  it again from offset {start}",
                 self.name()
@@ -82,9 +69,7 @@ impl Partition {
         }
         true
     }
-}
 
-impl State {
     /// Whether the follower `broker` at `position` must discard its log now. A member of the ISR or
     /// ELR never does; its `restart_epoch` differs only if a `partition.meta` was lost.
     pub(crate) fn must_restart(&self, broker: BrokerId, position: &ReplicaPosition) -> bool {

@@ -1,11 +1,9 @@
 //! Rolls and deletes segments for the broker's scheduler and retention, also in idle partitions.
 
-use std::sync::Arc;
-
 use highwater_types::{LeaderEpoch, Offset, ProducerId, plant};
 
 use crate::Partition;
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
 impl Partition {
@@ -23,10 +21,10 @@ impl Partition {
     /// since only sealed segments can be repaired, and queues for repair the segments that were
     /// unreadable when the log was opened. Called by the broker's scheduler, which clears
     /// `may_roll` to postpone time-based rolls while inodes are short.
-    pub fn roll_by_time(self: &Arc<Self>, now_ms: i64, may_roll: bool) {
+    pub fn roll_by_time(&self, now_ms: i64, may_roll: bool) {
         let mut state = self.lock();
         for no in state.suspects.take_broken() {
-            self.suspect(&mut state, no);
+            state.suspect(no);
         }
         if !state.lifecycle.is_online() {
             return;
@@ -36,11 +34,11 @@ impl Partition {
         if corrupt {
             let no = state.log.active_segment().no;
             if state.log.roll(now_ms).is_ok_and(|rolled| rolled) {
-                self.suspect(&mut state, no);
-                self.start_sync(&mut state);
-                state.subscribers.notify(self.key());
+                state.suspect(no);
+                state.start_sync();
+                state.notify_subscribers();
             } else if let Some(failure) = state.log.failure().cloned() {
-                return self.disk_failed(&mut state, failure);
+                return state.disk_failed(failure);
             }
         }
         // Otherwise followers roll at the same offsets as the leader.
@@ -56,10 +54,10 @@ impl Partition {
         // On a full disk the segment stays active until retention has freed space.
         let rolled = state.log.roll_if_idle(now_ms);
         match state.log.failure().cloned() {
-            Some(failure) => self.disk_failed(&mut state, failure),
+            Some(failure) => state.disk_failed(failure),
             None if rolled.is_ok_and(|rolled| rolled) => {
-                self.start_sync(&mut state);
-                state.subscribers.notify(self.key());
+                state.start_sync();
+                state.notify_subscribers();
             }
             None => {}
         }
@@ -67,7 +65,7 @@ impl Partition {
 
     /// Expires idle producers, and removes the segments below the log start offset and the files that
     /// are due. Closes the sealed segments that were not used since the last call. Called at each retention check.
-    pub fn clean_up(self: &Arc<Self>, now_ms: i64) {
+    pub fn clean_up(&self, now_ms: i64) {
         let mut state = self.lock();
         if !state.lifecycle.is_writable() {
             return;
@@ -93,8 +91,8 @@ impl Partition {
         }
         state.log.release_idle();
         match state.log.failure().cloned() {
-            Some(failure) => self.disk_failed(&mut state, failure),
-            None if must_roll || is_due => self.start_sync(&mut state),
+            Some(failure) => state.disk_failed(failure),
+            None if must_roll || is_due => state.start_sync(),
             None => {}
         }
     }
@@ -115,7 +113,7 @@ impl Partition {
     }
 
     /// Rolls the leader's active segment if it has reached `segment_bytes`.
-    pub fn roll_at_size(self: &Arc<Self>, segment_bytes: u64) {
+    pub fn roll_at_size(&self, segment_bytes: u64) {
         let mut state = self.lock();
         if state.lifecycle.is_writable()
             && matches!(state.role, Role::Leading(_))
@@ -129,21 +127,17 @@ impl Partition {
             let rolled = state.log.roll(self.runtime.wall_ms());
             if rolled.is_ok_and(|rolled| rolled) {
                 self.runtime.mark("budget.rolled");
-                state.subscribers.notify(self.key());
+                state.notify_subscribers();
             } else if state.log.failure().is_none() {
                 return;
             }
-            self.finish_retention(&mut state);
+            state.finish_retention();
         }
     }
 
     /// Advances the log start offset past the committed segments that end at or below `to`, if this
     /// broker leads in `epoch`. Returns the new offset if it has changed.
-    pub fn delete_segments_before(
-        self: &Arc<Self>,
-        to: Offset,
-        epoch: LeaderEpoch,
-    ) -> Option<Offset> {
+    pub fn delete_segments_before(&self, to: Offset, epoch: LeaderEpoch) -> Option<Offset> {
         let mut state = self.lock();
         let is_leader = matches!(state.role, Role::Leading(_)) && state.epoch == epoch;
         if !is_leader || !state.lifecycle.is_writable() {
@@ -153,13 +147,13 @@ impl Partition {
         plant!("uncommitted-expires" => let limit = state.log.end());
         let old_start = state.log.start();
         state.log.apply_retention(to, limit, self.runtime.wall_ms());
-        self.finish_retention(&mut state);
+        state.finish_retention();
         Some(state.log.start()).filter(|it| *it > old_start)
     }
 
     /// Frees the disk space below the log start offset as early as is safe. Returns whether files
     /// wait for a sync job; subscribers are notified when that ends.
-    pub fn free_deleted_segments(self: &Arc<Self>) -> bool {
+    pub fn free_deleted_segments(&self) -> bool {
         let (mut state, now_ms) = (self.lock(), self.runtime.wall_ms());
         if !state.lifecycle.is_writable() {
             return false;
@@ -172,26 +166,28 @@ impl Partition {
                 .segments
                 > 0
             {
-                self.start_sync(&mut state);
+                state.start_sync();
             }
         }
         plant!("budget-keeps-files" => return false);
         state.log.remove_deleted_files()
     }
+}
 
+impl ReplicaState {
     /// Publishes a leader's new log start offset, and makes the changes to its log durable.
-    fn finish_retention(self: &Arc<Self>, state: &mut State) {
-        let start = state.log.start();
-        if start > state.offsets.start {
+    fn finish_retention(&mut self) {
+        let start = self.log.start();
+        if start > self.offsets.start {
             self.runtime.mark("retention.deleted");
-            state.offsets.advance_start(start);
-            state.followers.on_start_advanced(self.runtime.mono());
-            state.tail.trim(start);
-            state.subscribers.notify(self.key());
+            self.offsets.advance_start(start);
+            self.followers.on_start_advanced(self.runtime.mono());
+            self.tail.trim(start);
+            self.notify_subscribers();
         }
-        match state.log.failure().cloned() {
-            Some(failure) => self.disk_failed(state, failure),
-            None => self.start_sync(state),
+        match self.log.failure().cloned() {
+            Some(failure) => self.disk_failed(failure),
+            None => self.start_sync(),
         }
     }
 }

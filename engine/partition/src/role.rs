@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use highwater_log::Log;
 use highwater_metadata::PartitionState;
-use highwater_replication::{IsrState, LeaderState, ReplicaOffsets};
+use highwater_replication::{IsrState, LeaderState};
 use highwater_runtime::{AlterIsrStep, Observation, error, warn};
 use highwater_types::{BrokerId, IsrChange, LeaderEpoch, Offset, ProducerId, Tier, plant};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::sync_state::DiskHealth;
 use crate::{AckError, Partition};
 
@@ -67,23 +67,19 @@ impl Partition {
     /// Applies the partition state `wanted` from the metadata, becoming leader or follower as
     /// needed. A state with an older leader epoch is ignored. `tier` is the partition's tier, from
     /// metadata that is no older than `wanted`.
-    pub fn apply_partition_state(
-        self: &Arc<Self>,
-        wanted: &PartitionState,
-        tier: Option<&Arc<Tier>>,
-    ) {
+    pub fn apply_partition_state(&self, wanted: &PartitionState, tier: Option<&Arc<Tier>>) {
         let mut state = self.lock();
         if state.lifecycle.is_deleted() {
             return;
         }
-        let leads = wanted.leader == Some(self.me.0);
+        let leads = wanted.leader == Some(state.me);
         let known = !matches!(state.role, Role::Idle);
         if known && wanted.leader_epoch < state.epoch {
             return;
         }
         let same_epoch = known && wanted.leader_epoch == state.epoch;
         state.unclean = wanted.unclean;
-        state.is_in_sync = wanted.in_sync.contains(&self.me.0);
+        state.is_in_sync = wanted.in_sync.contains(&state.me);
         if state.is_in_sync {
             state.packing.copy_time_ms = None;
         }
@@ -93,33 +89,33 @@ impl Partition {
             state.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
         }
         if leads {
-            self.count_leader_change(&state, wanted, same_epoch);
+            state.count_leader_change(wanted, same_epoch);
         }
         match &mut state.role {
             Role::Leading(leader_state) if same_epoch => {
                 let before = leader_state.isr_state().in_sync.clone();
-                leader_state.update_isr_state(self.isr_state(wanted));
+                leader_state.update_isr_state(isr_state(wanted));
                 self.mark_isr_change(&before, &leader_state.isr_state().in_sync);
-                self.advance_high_watermark(&mut state);
-                self.update_clean_offsets(&mut state);
+                state.advance_high_watermark();
+                state.update_clean_offsets();
             }
             Role::Resigned {
                 partition_epoch, ..
             } if same_epoch => *partition_epoch = wanted.partition_epoch,
             Role::Following(leader) if same_epoch && !leads => *leader = wanted.leader,
             _ if leads => match tier {
-                Some(tier) if !self.continue_from_tier(&mut state, tier, wanted) => {
-                    self.decline_leadership(&mut state, wanted)
+                Some(tier) if !state.continue_from_tier(tier, wanted) => {
+                    state.decline_leadership(wanted)
                 }
                 Some(tier) if state.needs_producers_of(tier, wanted) => {
-                    self.become_follower(&mut state, wanted);
+                    state.become_follower(wanted);
                     state.role = Role::Following(None);
                 }
-                _ => self.become_leader(&mut state, wanted),
+                _ => state.become_leader(wanted),
             },
-            _ => self.become_follower(&mut state, wanted),
+            _ => state.become_follower(wanted),
         }
-        state.subscribers.notify(self.key());
+        state.notify_subscribers();
     }
 
     /// Records a coverage mark when the ISR shrinks or expands while this broker is the leader.
@@ -134,216 +130,12 @@ impl Partition {
         }
     }
 
-    fn become_leader(self: &Arc<Self>, state: &mut State, wanted: &PartitionState) {
-        let (epoch, end) = (wanted.leader_epoch, state.log.end());
-        let lacks_committed = state.began_uncleanly();
-        let is_copying = end < state.log.compaction().end();
-        // The epoch of an unclean election must survive a restart: see `began_uncleanly`.
-        let record_epoch = if wanted.replicas.len() == 1 && !lacks_committed {
-            Log::become_sole_leader
-        } else {
-            Log::become_leader
-        };
-        plant!("epoch-not-recorded" => let record_epoch = |_: &mut Log, _| Ok(()));
-        if let Err(error) = record_epoch(&mut state.log, epoch) {
-            // The log has records from a newer epoch than the metadata, so the metadata was
-            // restored from a backup. This broker must not lead in this epoch. Each resignation
-            // bumps the leader epoch, until it is high enough.
-            error!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                epoch = epoch.0,
-                "partition {}: cannot become leader: {error}",
-                self.name()
-            );
-            return self.decline_leadership(state, wanted);
-        }
-        if lacks_committed {
-            // Above the high watermark, this log may have other records than those that were committed.
-            let committed_end = state.offsets.high_watermark.min(end);
-            self.report_unclean_election(wanted, committed_end, is_copying);
-        }
-        state.epoch = epoch;
-        state.delayed_produces.forget_abandoned();
-        state.cleaning.reset();
-        state.verifications.clear();
-        state.followers.on_election(self.runtime.mono());
-        let had_resigned = matches!(state.role, Role::Resigned { .. });
-        let is_reelected = std::mem::take(&mut state.lost.awaits_comparison) || had_resigned;
-        let now = self.runtime.mono();
-        let began_at = end;
-        plant!("isr-expands-too-early" => let began_at = Offset::ZERO);
-        let leader_state = LeaderState::new(self.me, self.isr_state(wanted), began_at, now);
-        if leader_state.is_sole_replica() {
-            let committed = if state.config.fsync {
-                state.log.synced().max(state.log.start())
-            } else {
-                end
-            };
-            // This also completes delayed produces that waited for replicas since removed.
-            self.commit_to(state, committed.min(end));
-            // Recovered records must be synced before any read is served, because a previous
-            // incarnation may have served them.
-            let behind = state.offsets.high_watermark < end;
-            state
-                .sync
-                .block_reads_until((state.config.fsync && behind).then_some(end));
-        } else {
-            state.sync.block_reads_until(None);
-            self.runtime.mark(match state.role {
-                Role::Following(Some(_)) => "partition.taken-over",
-                // This broker knows of no immediately preceding leader.
-                _ => "partition.leads",
-            });
-            if state.offsets.high_watermark < end {
-                // These records may already be committed: a follower's high watermark lags the
-                // leader's.
-                self.runtime.mark("partition.leads-uncommitted");
-            }
-        }
-        state.role = Role::Leading(leader_state);
-        if state.lifecycle.is_offline() {
-            // The disk is still offline: another replica must lead, or this one in a newer epoch.
-            let is_last = wanted.in_sync.len() == 1 && wanted.eligible.is_empty();
-            let ask_at = match had_resigned {
-                _ if is_last => Duration::MAX,
-                true => now + RESIGN_AGAIN_PAUSE,
-                false => now,
-            };
-            self.resign(state, ask_at);
-        } else if state.log.producers().missing_from().is_some() && wanted.isr_and_elr().count() > 1
-        {
-            // The broker reports this replica's loss: see `must_leave_isr`. The resignation is sent
-            // only if the other members have left in the meantime.
-            self.resign(state, now + RESIGN_AGAIN_PAUSE);
-        } else if state.has_lost_records()
-            && wanted.in_sync.len() + wanted.eligible.len() > 1
-            && (!is_reelected || !state.config.fsync)
-        {
-            // Another replica has the records that this disk lost, so it should lead and this
-            // broker should fetch from it. If this broker had resigned and was re-elected, either
-            // no replica with a longer log was available or a reassignment bumped the epoch. With
-            // `durability=replicated`, acknowledged records may then be missing only here. The
-            // controller does not re-elect such a broker while another ISR or ELR member may
-            // return.
-            self.resign(state, now);
-        } else if state.has_lost_records() && !state.config.fsync {
-            self.report_unsynced_loss(state, end);
-        }
-        self.accept_producer_loss(state);
-        self.repair_lost_range(state);
-        state.tail.clear();
-        state.delayed_fetches.wake();
-        if state.lifecycle.is_online() {
-            self.start_sync(state);
-        }
-        self.advance_high_watermark(state);
-    }
-
-    /// Asks the controller for another election, without having led in this epoch.
-    fn decline_leadership(self: &Arc<Self>, state: &mut State, wanted: &PartitionState) {
-        self.become_follower(state, wanted);
-        state.role = Role::Resigned {
-            partition_epoch: wanted.partition_epoch,
-            ask_at: self.runtime.mono(),
-        };
-    }
-
-    /// Logs what an unclean election loses, if the log is known to be committed up to `end`.
-    /// `is_copying` is set if the log holds compacted batches whose newer values it had not fetched yet.
-    fn report_unclean_election(&self, wanted: &PartitionState, end: Offset, is_copying: bool) {
-        self.runtime.mark("partition.leads-uncleanly");
-        let earlier = if is_copying {
-            ", and so may all earlier values of their keys, which compaction had removed"
-        } else {
-            ""
-        };
-        let (epoch, unclean) = (wanted.leader_epoch, wanted.unclean);
-        if unclean < epoch {
-            return warn!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                epoch = epoch.0,
-                "partition {}: became leader in epoch {epoch}; the earlier unclean leader election \
-                 in epoch {unclean} may have lost acknowledged records from offset {end} on",
-                self.name()
-            );
-        }
-        error!(
-            self.runtime,
-            topic = %self.name().topic,
-            partition = self.name().partition,
-            epoch = epoch.0,
-            "partition {}: became leader in epoch {epoch} with no ISR or ELR member available \
-             (unclean leader election): acknowledged records from offset {end} on may be \
-             lost{earlier}",
-            self.name()
-        );
-    }
-
-    /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
-    /// their producers continue with their next sequence number (KAFKA-15591).
-    pub(crate) fn report_unsynced_loss(&self, state: &mut State, end: Offset) {
-        state.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
-        error!(
-            self.runtime,
-            topic = %self.name().topic,
-            partition = self.name().partition,
-            epoch = state.epoch.0,
-            "partition {}: lost records from offset {end} on that were acknowledged from memory",
-            self.name()
-        );
-    }
-
-    fn become_follower(self: &Arc<Self>, state: &mut State, wanted: &PartitionState) {
-        if matches!(state.role, Role::Leading(_)) {
-            self.runtime.mark("partition.deposed");
-        }
-        state.lost.awaits_comparison |= matches!(state.role, Role::Resigned { .. })
-            && wanted.awaits_log_end_of(self.me.0, self.runtime.incarnation());
-        state.lost.awaits_comparison &= wanted.leader.is_none();
-        state.epoch = wanted.leader_epoch;
-        state.role = Role::Following(wanted.leader);
-        state.cleaning.reset();
-        state.sync.block_reads_until(None);
-        state.verifications.clear();
-        state.tail.clear();
-        state.delayed_produces.fail_all(&AckError::NotLeader);
-        state.delayed_fetches.wake();
-        self.repair_lost_range(state);
-        if state.lifecycle.is_online() && state.log.has_unsynced_truncation() {
-            // The replica fetcher waits for the fsync of a truncation that log recovery has found.
-            self.start_sync(state);
-        }
-        plant!("truncates-to-high-watermark" => self.truncate(state, state.offsets.high_watermark));
-    }
-
-    /// Resigns leadership, unless this is the only replica. Other replicas may have records that
-    /// this disk lost, and the leader must not write different records at those offsets. From
-    /// `ask_at` on, [`Partition::next_isr_change`] asks the controller to elect another leader.
-    pub(crate) fn resign(&self, state: &mut State, ask_at: Duration) {
-        if let Role::Leading(leader_state) = &state.role
-            && !leader_state.is_sole_replica()
-        {
-            self.runtime.mark("partition.resigned");
-            state.role = Role::Resigned {
-                partition_epoch: leader_state.isr_state().epoch,
-                ask_at,
-            };
-            // The batches will be committed if the next leader has them. Producers retry there.
-            state.delayed_produces.fail_all(&AckError::NotLeader);
-            state.subscribers.notify(self.key());
-        }
-    }
-
     /// Resigns from leader epoch `epoch`, which the controller has ended although the local
     /// metadata does not show it yet.
     pub fn resign_from(&self, epoch: LeaderEpoch) {
         let mut state = self.lock();
         if state.epoch == epoch {
-            self.resign(&mut state, Duration::MAX);
+            state.resign(Duration::MAX);
             state.delayed_fetches.wake();
         }
     }
@@ -361,7 +153,7 @@ impl Partition {
         match state.disk_health(now) {
             DiskHealth::Hung if by_sync => {
                 self.runtime.mark("partition.disk-stalled");
-                self.resign(&mut state, now);
+                state.resign(now);
             }
             // Followers may be lagging because this disk hangs. Do not shrink the ISR until that is
             // known.
@@ -372,7 +164,7 @@ impl Partition {
         if own.end > state.offsets.high_watermark || !state.delayed_produces.markers.is_empty() {
             // A follower that is about to join the ISR holds back the high watermark. If it has
             // stopped fetching, only this periodic call notices.
-            self.advance_high_watermark(&mut state);
+            state.advance_high_watermark();
         }
         let (high_watermark, lag_max) = (state.offsets.high_watermark, state.config.lag_max);
         let leader_epoch = state.epoch;
@@ -430,7 +222,7 @@ impl Partition {
             }
         }
         // A rejected member no longer holds back the high watermark.
-        self.advance_high_watermark(&mut state);
+        state.advance_high_watermark();
     }
 
     /// Discards the follower state of `broker`, which was fenced or has restarted.
@@ -440,7 +232,7 @@ impl Partition {
             && !leader_state.is_sole_replica()
         {
             leader_state.remove_follower(broker);
-            self.advance_high_watermark(&mut state);
+            state.advance_high_watermark();
         }
     }
 
@@ -495,54 +287,246 @@ impl Partition {
             _ => None,
         }
     }
+}
 
-    fn isr_state(&self, state: &PartitionState) -> IsrState {
-        let eligible = state.eligible.clone();
-        plant!("min-isr-ignored" => let eligible = Vec::new());
-        IsrState {
-            epoch: state.partition_epoch,
-            replicas: state.replicas.clone(),
-            original_replica_count: state.original_replica_count(),
-            in_sync: state.in_sync.clone(),
-            eligible,
+impl ReplicaState {
+    fn become_leader(&mut self, wanted: &PartitionState) {
+        let (epoch, end) = (wanted.leader_epoch, self.log.end());
+        let lacks_committed = self.began_uncleanly();
+        let is_copying = end < self.log.compaction().end();
+        // The epoch of an unclean election must survive a restart: see `began_uncleanly`.
+        let record_epoch = if wanted.replicas.len() == 1 && !lacks_committed {
+            Log::become_sole_leader
+        } else {
+            Log::become_leader
+        };
+        plant!("epoch-not-recorded" => let record_epoch = |_: &mut Log, _| Ok(()));
+        if let Err(error) = record_epoch(&mut self.log, epoch) {
+            // The log has records from a newer epoch than the metadata, so the metadata was
+            // restored from a backup. This broker must not lead in this epoch. Each resignation
+            // bumps the leader epoch, until it is high enough.
+            error!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = epoch.0,
+                "partition {}: cannot become leader: {error}",
+                self.name()
+            );
+            return self.decline_leadership(wanted);
+        }
+        if lacks_committed {
+            // Above the high watermark, this log may have other records than those that were committed.
+            let committed_end = self.offsets.high_watermark.min(end);
+            self.report_unclean_election(wanted, committed_end, is_copying);
+        }
+        self.epoch = epoch;
+        self.delayed_produces.forget_abandoned();
+        self.cleaning.reset();
+        self.verifications.clear();
+        self.followers.on_election(self.runtime.mono());
+        let had_resigned = matches!(self.role, Role::Resigned { .. });
+        let is_reelected = std::mem::take(&mut self.lost.awaits_comparison) || had_resigned;
+        let now = self.runtime.mono();
+        let began_at = end;
+        plant!("isr-expands-too-early" => let began_at = Offset::ZERO);
+        let leader_state = LeaderState::new(
+            (self.me, self.incarnation),
+            isr_state(wanted),
+            began_at,
+            now,
+        );
+        if leader_state.is_sole_replica() {
+            let committed = if self.config.fsync {
+                self.log.synced().max(self.log.start())
+            } else {
+                end
+            };
+            // This also completes delayed produces that waited for replicas since removed.
+            self.commit_to(committed.min(end));
+            // Recovered records must be synced before any read is served, because a previous
+            // incarnation may have served them.
+            let behind = self.offsets.high_watermark < end;
+            self.sync
+                .block_reads_until((self.config.fsync && behind).then_some(end));
+        } else {
+            self.sync.block_reads_until(None);
+            self.runtime.mark(match self.role {
+                Role::Following(Some(_)) => "partition.taken-over",
+                // This broker knows of no immediately preceding leader.
+                _ => "partition.leads",
+            });
+            if self.offsets.high_watermark < end {
+                // These records may already be committed: a follower's high watermark lags the
+                // leader's.
+                self.runtime.mark("partition.leads-uncommitted");
+            }
+        }
+        self.role = Role::Leading(leader_state);
+        if self.lifecycle.is_offline() {
+            // The disk is still offline: another replica must lead, or this one in a newer epoch.
+            let is_last = wanted.in_sync.len() == 1 && wanted.eligible.is_empty();
+            let ask_at = match had_resigned {
+                _ if is_last => Duration::MAX,
+                true => now + RESIGN_AGAIN_PAUSE,
+                false => now,
+            };
+            self.resign(ask_at);
+        } else if self.log.producers().missing_from().is_some() && wanted.isr_and_elr().count() > 1
+        {
+            // The broker reports this replica's loss: see `must_leave_isr`. The resignation is sent
+            // only if the other members have left in the meantime.
+            self.resign(now + RESIGN_AGAIN_PAUSE);
+        } else if self.has_lost_records()
+            && wanted.in_sync.len() + wanted.eligible.len() > 1
+            && (!is_reelected || !self.config.fsync)
+        {
+            // Another replica has the records that this disk lost, so it should lead and this
+            // broker should fetch from it. If this broker had resigned and was re-elected, either
+            // no replica with a longer log was available or a reassignment bumped the epoch. With
+            // `durability=replicated`, acknowledged records may then be missing only here. The
+            // controller does not re-elect such a broker while another ISR or ELR member may
+            // return.
+            self.resign(now);
+        } else if self.has_lost_records() && !self.config.fsync {
+            self.report_unsynced_loss(end);
+        }
+        self.accept_producer_loss();
+        self.repair_lost_range();
+        self.tail.clear();
+        self.delayed_fetches.wake();
+        if self.lifecycle.is_online() {
+            self.start_sync();
+        }
+        self.advance_high_watermark();
+    }
+
+    /// Asks the controller for another election, without having led in this epoch.
+    fn decline_leadership(&mut self, wanted: &PartitionState) {
+        self.become_follower(wanted);
+        self.role = Role::Resigned {
+            partition_epoch: wanted.partition_epoch,
+            ask_at: self.runtime.mono(),
+        };
+    }
+
+    /// Logs what an unclean election loses, if the log is known to be committed up to `end`.
+    /// `is_copying` is set if the log holds compacted batches whose newer values it had not fetched yet.
+    fn report_unclean_election(&self, wanted: &PartitionState, end: Offset, is_copying: bool) {
+        self.runtime.mark("partition.leads-uncleanly");
+        let earlier = if is_copying {
+            ", and so may all earlier values of their keys, which compaction had removed"
+        } else {
+            ""
+        };
+        let (epoch, unclean) = (wanted.leader_epoch, wanted.unclean);
+        if unclean < epoch {
+            return warn!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = epoch.0,
+                "partition {}: became leader in epoch {epoch}; the earlier unclean leader election \
+                 in epoch {unclean} may have lost acknowledged records from offset {end} on",
+                self.name()
+            );
+        }
+        error!(
+            self.runtime,
+            topic = %self.name().topic,
+            partition = self.name().partition,
+            epoch = epoch.0,
+            "partition {}: became leader in epoch {epoch} with no ISR or ELR member available \
+             (unclean leader election): acknowledged records from offset {end} on may be \
+             lost{earlier}",
+            self.name()
+        );
+    }
+
+    /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
+    /// their producers continue with their next sequence number (KAFKA-15591).
+    pub(crate) fn report_unsynced_loss(&mut self, end: Offset) {
+        self.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
+        log_replica!(
+            error,
+            self,
+            "partition {}: lost records from offset {end} on that were acknowledged from memory",
+            self.name()
+        );
+    }
+
+    fn become_follower(&mut self, wanted: &PartitionState) {
+        if matches!(self.role, Role::Leading(_)) {
+            self.runtime.mark("partition.deposed");
+        }
+        self.lost.awaits_comparison |= matches!(self.role, Role::Resigned { .. })
+            && wanted.awaits_log_end_of(self.me, self.incarnation);
+        self.lost.awaits_comparison &= wanted.leader.is_none();
+        self.epoch = wanted.leader_epoch;
+        self.role = Role::Following(wanted.leader);
+        self.cleaning.reset();
+        self.sync.block_reads_until(None);
+        self.verifications.clear();
+        self.tail.clear();
+        self.delayed_produces.fail_all(&AckError::NotLeader);
+        self.delayed_fetches.wake();
+        self.repair_lost_range();
+        if self.lifecycle.is_online() && self.log.has_unsynced_truncation() {
+            // The replica fetcher waits for the fsync of a truncation that log recovery has found.
+            self.start_sync();
+        }
+        plant!("truncates-to-high-watermark" => self.truncate(self.offsets.high_watermark));
+    }
+
+    /// Resigns leadership, unless this is the only replica. Other replicas may have records that
+    /// this disk lost, and the leader must not write different records at those offsets. From
+    /// `ask_at` on, [`Partition::next_isr_change`] asks the controller to elect another leader.
+    pub(crate) fn resign(&mut self, ask_at: Duration) {
+        if let Role::Leading(leader_state) = &self.role
+            && !leader_state.is_sole_replica()
+        {
+            self.runtime.mark("partition.resigned");
+            self.role = Role::Resigned {
+                partition_epoch: leader_state.isr_state().epoch,
+                ask_at,
+            };
+            // The batches will be committed if the next leader has them. Producers retry there.
+            self.delayed_produces.fail_all(&AckError::NotLeader);
+            self.notify_subscribers();
         }
     }
 
     /// Advances the high watermark as far as the replicas allow, and completes delayed produces.
     /// Kafka: `maybeIncrementLeaderHW`.
-    pub(crate) fn advance_high_watermark(&self, state: &mut State) {
-        let Role::Leading(leader_state) = &state.role else {
+    pub(crate) fn advance_high_watermark(&mut self) {
+        let Role::Leading(leader_state) = &self.role else {
             return;
         };
-        let (by_sync, min) = (state.config.fsync, state.config.min_in_sync);
+        let (by_sync, min) = (self.config.fsync, self.config.min_in_sync);
         let now = if leader_state.is_sole_replica() {
             // The clock matters only where replicas may lag.
             Duration::ZERO
         } else {
             self.runtime.mono()
         };
-        let own = state.local_offsets();
+        let own = self.local_offsets();
         plant!("min-isr-ignored" => let min = 1);
-        let committed = leader_state.committed(own, by_sync, min, (state.config.lag_max, now));
+        let committed = leader_state.committed(own, by_sync, min, (self.config.lag_max, now));
         plant!("leader-commits-alone" => let committed = Some(own.counted(by_sync)));
-        let markers = &mut state.delayed_produces.markers;
+        let markers = &mut self.delayed_produces.markers;
         if !markers.is_empty()
-            && let Some(synced) =
-                leader_state.committed(own, true, min, (state.config.lag_max, now))
+            && let Some(synced) = leader_state.committed(own, true, min, (self.config.lag_max, now))
         {
             markers.complete_through(synced, &Ok(()));
         }
-        state
-            .delayed_produces
+        self.delayed_produces
             .own_acks
             .complete_through(own.counted(by_sync), &Ok(()));
         if let Some(committed) = committed {
-            self.commit_to(state, committed);
+            self.commit_to(committed);
         }
     }
-}
 
-impl State {
     /// Whether the newest unclean leader election came after the newest epoch in this log.
     pub(crate) fn began_uncleanly(&self) -> bool {
         self.unclean > self.log.epochs().newest().unwrap_or_default()
@@ -566,13 +550,16 @@ impl State {
             Role::Idle => false,
         }
     }
+}
 
-    /// The local log's start, end and synced offsets.
-    pub(crate) fn local_offsets(&self) -> ReplicaOffsets {
-        ReplicaOffsets {
-            start: self.log.start(),
-            end: self.log.end(),
-            synced: self.log.synced(),
-        }
+fn isr_state(state: &PartitionState) -> IsrState {
+    let eligible = state.eligible.clone();
+    plant!("min-isr-ignored" => let eligible = Vec::new());
+    IsrState {
+        epoch: state.partition_epoch,
+        replicas: state.replicas.clone(),
+        original_replica_count: state.original_replica_count(),
+        in_sync: state.in_sync.clone(),
+        eligible,
     }
 }

@@ -5,13 +5,12 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use highwater_log::{ReadError, ReplaceError, Replacement, SegmentRange, SyncedReplacement};
 use highwater_runtime::DiskErrorKind;
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{OffsetError, Partition};
 
@@ -85,65 +84,12 @@ impl Partition {
         if (state.log.active_segment().start..state.log.end()).contains(&from) {
             state.suspects.mark_active_corrupt();
         }
-        self.suspect_offset(&mut state, from);
-    }
-
-    pub(crate) fn suspect_offset(&self, state: &mut State, at: Offset) {
-        let mut sealed = state.log.sealed_segments();
-        let found = sealed.find(|sealed| (sealed.start..sealed.end).contains(&at));
-        drop(sealed);
-        if let Some(SegmentRange { no, .. }) = found {
-            self.suspect(state, no);
-        }
+        state.suspect_offset(from);
     }
 
     /// Queues segment `no` for verification because it may be corrupt.
     pub fn suspect_segment(&self, no: SegmentNo) {
-        self.suspect(&mut self.lock(), no);
-    }
-
-    pub(crate) fn suspect(&self, state: &mut State, no: SegmentNo) {
-        self.runtime.mark("segment.suspected");
-        state.suspects.queue(no);
-        state.config.corruption.notify(self.key());
-    }
-
-    /// Maps a failed read to the error for the client. If the read hit corruption or an unreadable
-    /// sector, queues the segment for verification. An active segment is sealed first; see
-    /// [`Partition::roll_by_time`].
-    pub(crate) fn on_read_error(&self, error: ReadError) -> OffsetError {
-        if let ReadError::Disk(cause) = &error
-            && cause.kind == DiskErrorKind::UnknownFormat
-        {
-            self.on_unknown_format(cause);
-            return error.into();
-        }
-        let mut state = self.lock();
-        let is_disk = matches!(error, ReadError::Disk(_));
-        // While the log is offline, a disk error does not implicate a segment: the log will be
-        // reopened.
-        let is_told = !is_disk || state.lifecycle.is_online();
-        let Some(segment) = state.log.segment_of(&error).filter(|_| is_told) else {
-            return error.into();
-        };
-        let is_sealed = state
-            .log
-            .sealed_segments()
-            .any(|sealed| sealed.no == segment);
-        if is_sealed {
-            self.suspect(&mut state, segment);
-        } else {
-            state.suspects.mark_active_corrupt();
-            if !is_disk && !state.has_other_replicas() {
-                // Nothing can repair it, so it is not rolled. Health checks report it.
-                state.suspects.queue(segment);
-            }
-        }
-        if state.has_other_replicas() && !is_disk {
-            OffsetError::Corrupt(error)
-        } else {
-            error.into()
-        }
+        self.lock().suspect(no);
     }
 
     /// The offset of uncommitted records that this leader cannot send to its followers because they
@@ -201,18 +147,68 @@ impl Partition {
     ///
     /// # Errors
     /// See [`ReplaceError`].
-    pub fn replace(
-        self: &Arc<Self>,
-        no: SegmentNo,
-        new: SyncedReplacement,
-    ) -> Result<(), ReplaceError> {
+    pub fn replace(&self, no: SegmentNo, new: SyncedReplacement) -> Result<(), ReplaceError> {
         let mut state = self.lock();
         if !state.lifecycle.is_online() {
             // The directory may be gone, or belong to a new topic with the same name.
             return Err(ReplaceError::Changed(no));
         }
         let replaced = state.log.replace(new);
-        self.start_sync(&mut state);
+        state.start_sync();
         replaced
+    }
+}
+
+impl ReplicaState {
+    pub(crate) fn suspect_offset(&mut self, at: Offset) {
+        let mut sealed = self.log.sealed_segments();
+        let found = sealed.find(|sealed| (sealed.start..sealed.end).contains(&at));
+        drop(sealed);
+        if let Some(SegmentRange { no, .. }) = found {
+            self.suspect(no);
+        }
+    }
+
+    pub(crate) fn suspect(&mut self, no: SegmentNo) {
+        self.runtime.mark("segment.suspected");
+        self.suspects.queue(no);
+        self.config.corruption.notify(self.key);
+    }
+
+    /// Maps a failed read to the error for the client. If the read hit corruption or an unreadable
+    /// sector, queues the segment for verification. An active segment is sealed first; see
+    /// [`Partition::roll_by_time`].
+    pub(crate) fn on_read_error(&mut self, error: ReadError) -> OffsetError {
+        if let ReadError::Disk(cause) = &error
+            && cause.kind == DiskErrorKind::UnknownFormat
+        {
+            self.on_unknown_format(cause);
+            return error.into();
+        }
+        let is_disk = matches!(error, ReadError::Disk(_));
+        // While the log is offline, a disk error does not implicate a segment: the log will be
+        // reopened.
+        let is_told = !is_disk || self.lifecycle.is_online();
+        let Some(segment) = self.log.segment_of(&error).filter(|_| is_told) else {
+            return error.into();
+        };
+        let is_sealed = self
+            .log
+            .sealed_segments()
+            .any(|sealed| sealed.no == segment);
+        if is_sealed {
+            self.suspect(segment);
+        } else {
+            self.suspects.mark_active_corrupt();
+            if !is_disk && !self.has_other_replicas() {
+                // Nothing can repair it, so it is not rolled. Health checks report it.
+                self.suspects.queue(segment);
+            }
+        }
+        if self.has_other_replicas() && !is_disk {
+            OffsetError::Corrupt(error)
+        } else {
+            error.into()
+        }
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use highwater_log::{Log, LogError, OpenOptions, SyncDone, SyncJob};
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{DiskError, error, info};
+use highwater_runtime::{DiskError, error};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{AckError, Offsets, Partition, Status};
 
@@ -35,45 +35,22 @@ enum ReopenError {
 }
 
 impl Partition {
-    /// Starts syncing unless a sync is running, so that everything appended so far gets synced.
-    pub(crate) fn start_sync(self: &Arc<Self>, state: &mut State) {
-        if state.sync.request() {
-            self.continue_sync(state);
-        }
-    }
-
-    /// Begins the next sync, or stops syncing if none is due.
-    pub(crate) fn continue_sync(self: &Arc<Self>, state: &mut State) {
-        if let Some(group_commit) = &state.config.group_commit
-            && state.lifecycle.is_online()
-            && state.log.may_commit()
-        {
-            state.sync.begin_job(self.runtime.mono());
-            group_commit.enqueue(self);
-        } else if state.log.needs_sync() || state.log.failure().is_some() {
-            self.runtime
-                .spawn("partition-sync", Arc::clone(self).run_sync());
-        } else {
-            state.sync.stop();
-        }
-    }
-
     /// Starts a sync of everything appended so far, even with `durability=replicated`.
-    pub fn flush(self: &Arc<Self>) {
+    pub fn flush(&self) {
         let mut state = self.lock();
         if state.lifecycle.is_online() {
-            self.start_sync(&mut state);
+            state.start_sync();
         }
     }
 
     /// Writes `partition.meta` again if the last sync job had no space for it, and the disk is no
     /// longer full. An idle partition has no later sync that would, and compaction waits for it.
-    pub fn retry_stalled_sync(self: &Arc<Self>) {
+    pub fn retry_stalled_sync(&self) {
         let mut state = self.lock();
         if state.log.lacks_space_for_start() && state.check_writable().is_ok() {
             self.runtime.mark("partition.meta-retried");
             state.log.publish_start();
-            self.start_sync(&mut state);
+            state.start_sync();
         }
     }
 
@@ -83,7 +60,7 @@ impl Partition {
     }
 
     /// Waits until everything appended so far is durable, or the disk failed.
-    pub async fn sync_now(self: &Arc<Self>) {
+    pub async fn sync_now(&self) {
         self.flush();
         self.syncs_ended().await;
     }
@@ -114,7 +91,7 @@ impl Partition {
 
     /// Runs one sync job, if one is due.
     async fn run_sync(self: Arc<Self>) {
-        let Some(job) = self.begin_job(&mut self.lock()) else {
+        let Some(job) = self.lock().begin_job() else {
             return;
         };
         let result = self.run_job(job).await;
@@ -125,50 +102,14 @@ impl Partition {
             _ if state.lifecycle.is_deleted() => state.sync.stop(),
             Ok(done) => {
                 state.log.finish_sync(done);
-                self.on_synced(state);
-                self.continue_sync(state);
+                state.on_synced();
+                state.continue_sync();
             }
             Err(failure) => {
                 state.sync.stop();
-                self.sync_failed(state, failure);
+                state.sync_failed(failure);
             }
         }
-    }
-
-    fn begin_job(self: &Arc<Self>, state: &mut State) -> Option<SyncJob> {
-        if state.sync.defer_during_flush() {
-            return None;
-        }
-        // With `durability=replicated`, records appended during a sync wait for the next flush
-        // interval. Otherwise a busy partition would fsync without pause.
-        let is_due =
-            state.sync.take_request() || state.config.fsync || state.log.has_unsynced_structure();
-        // The directory of a deleted partition may soon belong to a new topic with the same name.
-        let is_due = is_due && !state.lifecycle.is_deleted();
-        let job = is_due.then(|| state.log.begin_sync()).flatten();
-        match job {
-            Some(_) => state.sync.begin_job(self.runtime.mono()),
-            None => state.sync.stop(),
-        }
-        if state.lifecycle.is_online()
-            && let Some(failure) = state.log.failure().cloned()
-        {
-            self.disk_failed(state, failure);
-        }
-        job
-    }
-
-    pub(crate) fn on_synced(self: &Arc<Self>, state: &mut State) {
-        if state.lifecycle.is_online() {
-            self.advance_high_watermark(state);
-            // A follower reports its new synced offset to its leader.
-            state.subscribers.notify(self.key());
-        }
-    }
-
-    pub(crate) fn sync_failed(self: &Arc<Self>, state: &mut State, failure: DiskError) {
-        state.log.fail(failure.clone());
-        self.disk_failed(state, failure);
     }
 
     pub(crate) async fn run_job(&self, job: SyncJob) -> Result<SyncDone, DiskError> {
@@ -190,59 +131,10 @@ impl Partition {
         result
     }
 
-    /// Takes the partition offline after a failed write or sync, fails its delayed requests and
-    /// starts recovery from disk. The failed operation is never retried on the same file.
-    pub(crate) fn disk_failed(self: &Arc<Self>, state: &mut State, failure: DiskError) {
-        let why = failure.to_string();
-        // Do this first: the next incarnation must not trust the page cache.
-        state.config.page_cache.sync_failed(self.runtime.disk());
-        self.runtime.mark("partition.offline");
-        if state.lifecycle.is_deleted() {
-            return;
-        }
-        if state.lifecycle.is_online() {
-            state.config.counters.disk_failures.add(1);
-            self.log_failure(state, &why);
-        }
-        self.take_offline(state, why);
-        let partition = Arc::clone(self);
-        self.runtime.spawn(
-            "partition-recovery",
-            async move { partition.recover().await },
-        );
-    }
-
     /// Takes the partition offline because another release wrote one of its files. No recovery is
     /// started, and retention, compaction and repair stop.
     pub fn on_unknown_format(&self, error: &DiskError) {
-        let mut state = self.lock();
-        if state.lifecycle.is_online() {
-            let name = self.name();
-            error!(self.runtime, topic = %name.topic, partition = name.partition, "partition {name} is offline: {error}");
-            self.take_offline(&mut state, error.to_string());
-        }
-    }
-
-    fn take_offline(&self, state: &mut State, why: String) {
-        state.lifecycle.set_offline(why.clone());
-        state.delayed_produces.fail_all(&AckError::Storage(why));
-        self.resign(state, Duration::ZERO);
-        state.delayed_fetches.wake();
-    }
-
-    /// Logs why the partition goes offline, unless another failure was logged recently.
-    fn log_failure(&self, state: &mut State, why: &str) {
-        if state.lifecycle.try_log_failure(self.runtime.mono()) {
-            error!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                epoch = state.epoch.0,
-                "partition {} is offline until it recovers: {why}; further failures within a \
-                 minute are not logged",
-                self.name()
-            );
-        }
+        self.lock().on_unknown_format(error);
     }
 
     /// Keeps the partition offline until the disk has space. Used when startup found no space to
@@ -251,14 +143,14 @@ impl Partition {
     /// With `durability=fsync` reads are not served either. A previous incarnation may have seen
     /// the sync of these records fail, so a power loss could drop them, and a high watermark below
     /// them could be lower than one that clients have seen.
-    pub fn await_space(self: &Arc<Self>) {
+    pub fn await_space(&self) {
         self.runtime.mark("partition.awaits-space");
         let mut state = self.lock();
         state
             .lifecycle
             .set_offline(ReopenError::NoSpace.to_string());
+        let partition = state.partition();
         drop(state);
-        let partition = Arc::clone(self);
         self.runtime.spawn(
             "partition-recovery",
             async move { partition.recover().await },
@@ -266,7 +158,7 @@ impl Partition {
     }
 
     /// Retries with backoff until the log is reopened. Batches that are not durable are rewritten.
-    async fn recover(self: &Arc<Self>) {
+    async fn recover(&self) {
         let mut pause = RECOVERY_PAUSE;
         loop {
             self.runtime.sleep(pause).await;
@@ -300,37 +192,148 @@ impl Partition {
                 return;
             }
             let restored = restored.map_err(|error| LogError::Disk(error).into());
-            match restored.and_then(|()| self.reopen(&mut state)) {
+            match restored.and_then(|()| state.reopen()) {
                 Ok(()) => {
                     self.runtime.mark("partition.recovered");
                     state.lifecycle.set_online();
-                    self.accept_producer_loss(&mut state);
-                    self.update_last_stable(&mut state);
+                    state.accept_producer_loss();
+                    state.update_last_stable();
                     if let Role::Resigned { ask_at, .. } = &mut state.role {
                         *ask_at = Duration::ZERO;
                     }
                     // A sync that completed while the partition was offline did not advance the
                     // high watermark, and there may be no further sync.
-                    self.advance_high_watermark(&mut state);
+                    state.advance_high_watermark();
                     state.tail.clear();
                     state.delayed_fetches.wake();
-                    state.subscribers.notify(self.key());
-                    self.start_sync(&mut state);
-                    self.repair_lost_range(&mut state);
+                    state.notify_subscribers();
+                    state.start_sync();
+                    state.repair_lost_range();
                     return;
                 }
                 Err(error) => state.lifecycle.set_offline(error.to_string()),
             }
         }
     }
+}
+
+impl ReplicaState {
+    /// Starts syncing unless a sync is running, so that everything appended so far gets synced.
+    pub(crate) fn start_sync(&mut self) {
+        if self.sync.request() {
+            self.continue_sync();
+        }
+    }
+
+    /// Begins the next sync, or stops syncing if none is due.
+    pub(crate) fn continue_sync(&mut self) {
+        if let Some(group_commit) = &self.config.group_commit
+            && self.lifecycle.is_online()
+            && self.log.may_commit()
+        {
+            self.sync.begin_job(self.runtime.mono());
+            group_commit.enqueue(&self.owner);
+        } else if self.log.needs_sync() || self.log.failure().is_some() {
+            self.runtime
+                .spawn("partition-sync", self.partition().run_sync());
+        } else {
+            self.sync.stop();
+        }
+    }
+
+    fn begin_job(&mut self) -> Option<SyncJob> {
+        if self.sync.defer_during_flush() {
+            return None;
+        }
+        // With `durability=replicated`, records appended during a sync wait for the next flush
+        // interval. Otherwise a busy partition would fsync without pause.
+        let is_due =
+            self.sync.take_request() || self.config.fsync || self.log.has_unsynced_structure();
+        // The directory of a deleted partition may soon belong to a new topic with the same name.
+        let is_due = is_due && !self.lifecycle.is_deleted();
+        let job = is_due.then(|| self.log.begin_sync()).flatten();
+        match job {
+            Some(_) => self.sync.begin_job(self.runtime.mono()),
+            None => self.sync.stop(),
+        }
+        if self.lifecycle.is_online()
+            && let Some(failure) = self.log.failure().cloned()
+        {
+            self.disk_failed(failure);
+        }
+        job
+    }
+
+    pub(crate) fn on_synced(&mut self) {
+        if self.lifecycle.is_online() {
+            self.advance_high_watermark();
+            // A follower reports its new synced offset to its leader.
+            self.notify_subscribers();
+        }
+    }
+
+    pub(crate) fn sync_failed(&mut self, failure: DiskError) {
+        self.log.fail(failure.clone());
+        self.disk_failed(failure);
+    }
+
+    /// Takes the partition offline after a failed write or sync, fails its delayed requests and
+    /// starts recovery from disk. The failed operation is never retried on the same file.
+    pub(crate) fn disk_failed(&mut self, failure: DiskError) {
+        let why = failure.to_string();
+        // Do this first: the next incarnation must not trust the page cache.
+        self.config.page_cache.sync_failed(self.runtime.disk());
+        self.runtime.mark("partition.offline");
+        if self.lifecycle.is_deleted() {
+            return;
+        }
+        if self.lifecycle.is_online() {
+            self.config.counters.disk_failures.add(1);
+            self.log_failure(&why);
+        }
+        self.take_offline(why);
+        let partition = self.partition();
+        self.runtime.spawn(
+            "partition-recovery",
+            async move { partition.recover().await },
+        );
+    }
+
+    pub(crate) fn on_unknown_format(&mut self, error: &DiskError) {
+        if self.lifecycle.is_online() {
+            let name = self.name();
+            error!(self.runtime, topic = %name.topic, partition = name.partition, "partition {name} is offline: {error}");
+            self.take_offline(error.to_string());
+        }
+    }
+
+    fn take_offline(&mut self, why: String) {
+        self.lifecycle.set_offline(why.clone());
+        self.delayed_produces.fail_all(&AckError::Storage(why));
+        self.resign(Duration::ZERO);
+        self.delayed_fetches.wake();
+    }
+
+    /// Logs why the partition goes offline, unless another failure was logged recently.
+    fn log_failure(&mut self, why: &str) {
+        if self.lifecycle.try_log_failure(self.runtime.mono()) {
+            log_replica!(
+                error,
+                self,
+                "partition {} is offline until it recovers: {why}; further failures within a \
+                 minute are not logged",
+                self.name()
+            );
+        }
+    }
 
     /// Reopens the log. Recovery starts from the last position known to be durable.
-    fn reopen(&self, state: &mut State) -> Result<(), ReopenError> {
+    fn reopen(&mut self) -> Result<(), ReopenError> {
         let options = OpenOptions {
-            topic_id: self.topic_id(),
-            config: state.config.log.clone(),
+            topic_id: self.key.topic,
+            config: self.config.log.clone(),
             clean: false,
-            checkpoint: Some(state.log.checkpoint()),
+            checkpoint: Some(self.log.checkpoint()),
             page_cache_trusted: false,
         };
         let now_ms = self.runtime.wall_ms();
@@ -341,62 +344,54 @@ impl Partition {
             options,
             now_ms,
         )?;
-        if state.lifecycle.logs_recovery() {
+        if self.lifecycle.logs_recovery() {
             let name = self.name();
-            info!(
-                self.runtime,
-                topic = %name.topic,
-                partition = name.partition,
-                epoch = state.epoch.0,
-                "partition {name} recovered: {report}"
-            );
+            log_replica!(info, self, "partition {name} recovered: {report}");
         }
         if report.no_space {
             return Err(ReopenError::NoSpace);
         }
-        let (start, end, had) = (log.start(), log.end(), state.log.end());
-        log.set_journal(state.config.journal());
-        log.inherit_from(&state.log);
-        state.log = log;
-        state.suspects.on_open(state.log.segments());
-        if matches!(state.role, Role::Leading(_))
-            && let Err(error) = state.log.become_leader(state.epoch)
+        let (start, end, had) = (log.start(), log.end(), self.log.end());
+        log.set_journal(self.config.journal());
+        log.inherit_from(&self.log);
+        self.log = log;
+        self.suspects.on_open(self.log.segments());
+        if matches!(self.role, Role::Leading(_))
+            && let Err(error) = self.log.become_leader(self.epoch)
         {
             // Only records from a newer leader could cause this, and a sole replica has none.
-            error!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                epoch = state.epoch.0,
+            log_replica!(
+                error,
+                self,
                 "{}: cannot record the leader epoch: {error}",
                 self.name()
             );
         }
-        state.lost.record(&report);
-        let committed = state.offsets.high_watermark;
-        if !matches!(&state.role, Role::Leading(leader_state) if leader_state.is_sole_replica()) {
+        self.lost.record(&report);
+        let committed = self.offsets.high_watermark;
+        if !matches!(&self.role, Role::Leading(leader_state) if leader_state.is_sole_replica()) {
             // Other replicas have whatever this one lost. Adopt the recovered offsets and refetch
             // the rest.
-            state.lost.refetch_to(had);
-            state.offsets.truncate(start, end);
-            state.append_sizes.truncate(end);
+            self.lost.refetch_to(had);
+            self.offsets.truncate(start, end);
+            self.append_sizes.truncate(end);
             return Ok(());
         }
         // The log start offset that clients have seen may not have been durable, so restore it.
-        let start = state.log.delete_before(state.offsets.start.min(end));
+        let start = self.log.delete_before(self.offsets.start.min(end));
         let start = start.expect("the offset is at most the log end");
-        state.append_sizes.truncate(end);
+        self.append_sizes.truncate(end);
         if end < committed {
             // The records were committed with `durability=replicated`, or the journal is corrupt.
-            self.report_unsynced_loss(state, end);
-            state.offsets = Offsets::at(start, end);
-            state.sync.block_reads_until(None);
+            self.report_unsynced_loss(end);
+            self.offsets = Offsets::at(start, end);
+            self.sync.block_reads_until(None);
         } else {
-            state.offsets.end = end;
-            let is_unproven = state.sync.blocks_reads() && committed < end;
-            state.sync.block_reads_until(is_unproven.then_some(end));
+            self.offsets.end = end;
+            let is_unproven = self.sync.blocks_reads() && committed < end;
+            self.sync.block_reads_until(is_unproven.then_some(end));
         }
-        state.offsets.check();
+        self.offsets.check();
         Ok(())
     }
 }

@@ -3,15 +3,14 @@
 //! Nothing else in this crate knows about tiers: its log start offset is the local one.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_log::{AbortedTransaction, CleanError, ReadError};
 use highwater_metadata::PartitionState;
 use highwater_runtime::warn;
-use highwater_types::{BrokerId, Offset, ProducerId, ProducerPage, Tier};
+use highwater_types::{Offset, ProducerId, ProducerPage, Tier};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{OffsetError, Partition};
 
@@ -34,27 +33,27 @@ impl Partition {
             }
             log.aborted_transactions(offsets.start, offsets.end)
         });
-        found.map_err(|error| self.on_read_error(error))
+        found.map_err(|error| self.lock().on_read_error(error))
     }
 
     /// Waits until the records before `end` are fsynced.
     ///
     /// # Errors
     /// [`CleanError`] if the disk fails or takes too long.
-    pub async fn await_synced(self: &Arc<Self>, end: Offset) -> Result<(), CleanError> {
+    pub async fn await_synced(&self, end: Offset) -> Result<(), CleanError> {
         self.await_log(|state| Ok(state.log.synced() >= end)).await
     }
 
     /// Whether this replica was elected in `wanted`, and waits for [`Partition::lead_with_producers`].
     pub fn awaits_tier_producers(&self, wanted: &PartitionState) -> bool {
-        self.lock().is_elected_but_idle(self.me.0, wanted)
+        self.lock().is_elected_but_idle(wanted)
     }
 
     /// Installs the producer `snapshot` from the end of the tier, if there is one, and becomes the leader.
-    pub fn lead_with_producers(self: &Arc<Self>, wanted: &PartitionState, snapshot: Option<Bytes>) {
+    pub fn lead_with_producers(&self, wanted: &PartitionState, snapshot: Option<Bytes>) {
         {
             let mut state = self.lock();
-            if !state.is_elected_but_idle(self.me.0, wanted) {
+            if !state.is_elected_but_idle(wanted) {
                 return;
             }
             if let Some(snapshot) = snapshot
@@ -69,31 +68,28 @@ impl Partition {
         }
         self.apply_partition_state(wanted, None);
     }
+}
 
+impl ReplicaState {
     /// Restarts a log that is shorter than `tier`, or diverges from it, at the end of the tier.
     /// Returns false if that failed, so that this replica must not lead.
-    pub(crate) fn continue_from_tier(
-        self: &Arc<Self>,
-        state: &mut State,
-        tier: &Tier,
-        wanted: &PartitionState,
-    ) -> bool {
-        let (end, own_end) = (tier.log.end, state.log.end());
-        let own_epoch = state.log.epochs().epoch_at(Offset(end.0.saturating_sub(1)));
-        let diverges = state.unclean > tier.extended_in
+    pub(crate) fn continue_from_tier(&mut self, tier: &Tier, wanted: &PartitionState) -> bool {
+        let (end, own_end) = (tier.log.end, self.log.end());
+        let own_epoch = self.log.epochs().epoch_at(Offset(end.0.saturating_sub(1)));
+        let diverges = self.unclean > tier.extended_in
             && own_epoch
                 .zip(tier.log.last_epoch())
                 .is_some_and(|(own, last)| own != last);
         if own_end >= end && !diverges {
             return true;
         }
-        if own_end >= end && state.log.epochs().newest() > Some(tier.extended_in) {
+        if own_end >= end && self.log.epochs().newest() > Some(tier.extended_in) {
             // The records after the tier come from a leader that continued it, and may be committed.
-            let start = state
+            let start = self
                 .log
                 .delete_before(end)
                 .expect("the log reaches that offset");
-            state.offsets.advance_start(start);
+            self.offsets.advance_start(start);
             return true;
         }
         self.runtime.mark("partition.continues-from-tier");
@@ -104,10 +100,10 @@ impl Partition {
             self.name()
         );
         // The broker has run on another data directory, and the tier may lack these records.
-        let is_only_copy = wanted.replicas.len() == 1 && state.log.start() < own_end;
-        let is_reset = self.truncate_fully_and_start_at(state, end);
+        let is_only_copy = wanted.replicas.len() == 1 && self.log.start() < own_end;
+        let is_reset = self.truncate_fully_and_start_at(end);
         if is_reset && is_only_copy {
-            state.log.keep_discarded_segments();
+            self.log.keep_discarded_segments();
             warn!(
                 self.runtime,
                 "partition {}: keeping its former segments as *.msg.discarded",
@@ -116,9 +112,7 @@ impl Partition {
         }
         is_reset
     }
-}
 
-impl State {
     /// Whether only `tier` has the producer state, without which a retried batch would be stored again.
     pub(crate) fn needs_producers_of(&self, tier: &Tier, wanted: &PartitionState) -> bool {
         self.log.producers().missing_from().is_some()
@@ -127,8 +121,8 @@ impl State {
             && wanted.isr_and_elr().count() == 1
     }
 
-    fn is_elected_but_idle(&self, me: BrokerId, wanted: &PartitionState) -> bool {
-        wanted.leader == Some(me)
+    fn is_elected_but_idle(&self, wanted: &PartitionState) -> bool {
+        wanted.leader == Some(self.me)
             && wanted.leader_epoch == self.epoch
             && matches!(self.role, Role::Following(None))
             && self.log.producers().missing_from().is_some()

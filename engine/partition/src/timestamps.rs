@@ -82,17 +82,11 @@ impl Partition {
         let limit = isolation.limit(&state.readable(fence, any_replica)?);
         let found = find(&state.log, limit);
         drop(state);
-        let found = found.map_err(|error| self.on_read_error(error))?;
-        Ok(found.map(
-            |TimestampAndOffset {
-                 offset,
-                 timestamp,
-                 epoch,
-             }| FoundTime {
-                offset,
-                timestamp,
-                epoch,
-            },
-        ))
+        let found = found.map_err(|error| self.lock().on_read_error(error))?;
+        Ok(found.map(|(offset, timestamp, epoch)| FoundTime {
+            offset,
+            timestamp,
+            epoch,
+        }))
     }
 }

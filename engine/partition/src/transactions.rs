@@ -8,7 +8,7 @@ use highwater_record::{BatchFacts, StagedBatch, TransactionMarker, TransactionOu
 use highwater_runtime::Observation;
 use highwater_types::{EndTransaction, Offset, ProducerIdAndEpoch, TransactionSequence, plant};
 
-use crate::partition::State;
+use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{Ack, Acks, EpochFence, Partition, ProduceError};
 
@@ -89,7 +89,7 @@ impl Partition {
     /// # Errors
     /// [`ProduceError`]; nothing was appended.
     pub fn append_marker(
-        self: &Arc<Self>,
+        &self,
         end: &EndTransaction,
         fence: EpochFence,
         original: Option<Bytes>,
@@ -112,7 +112,7 @@ impl Partition {
             self.runtime.mark("txn.late-marker");
             return Err(ProduceError::LateMarker);
         }
-        let appended = self.append_to_log(&mut state, &mut batch, original, now_ms);
+        let appended = state.append_to_log(&mut batch, original, now_ms);
         // The coordinator does not repeat a marker that is rejected as fenced.
         let is_fenced = matches!(appended, Err(ProduceError::Log(AppendError::Producer(_))));
         if appended.is_ok() || (is_fenced && is_from_coordinator) {
@@ -120,22 +120,20 @@ impl Partition {
         }
         let appended = appended?;
 
-        self.start_sync(&mut state);
+        state.start_sync();
         let markers = &mut state.delayed_produces.markers;
         Ok(Ack::Wait(markers.wait_for(appended.end)))
     }
+}
 
+impl ReplicaState {
     /// Checks that a transactional batch belongs to a transaction that its coordinator knows.
-    pub(crate) fn check_verified(
-        &self,
-        state: &State,
-        facts: &BatchFacts,
-    ) -> Result<(), ProduceError> {
+    pub(crate) fn check_verified(&self, facts: &BatchFacts) -> Result<(), ProduceError> {
         let Some(producer) = facts.transactional_producer() else {
             return Ok(());
         };
         let (id, epoch) = (producer.id, producer.epoch);
-        if state.needs_verification(ProducerIdAndEpoch { id, epoch }) {
+        if self.needs_verification(ProducerIdAndEpoch { id, epoch }) {
             Err(ProduceError::Unverified)
         } else {
             Ok(())
@@ -144,17 +142,15 @@ impl Partition {
 
     /// Recomputes the last stable offset after the high watermark or the log changed other than by
     /// an append (KIP-98).
-    pub(crate) fn update_last_stable(&self, state: &mut State) {
-        let first = state
+    pub(crate) fn update_last_stable(&mut self) {
+        let first = self
             .log
             .producers_mut()
-            .first_unstable(state.offsets.high_watermark);
+            .first_unstable(self.offsets.high_watermark);
         plant!("open-transaction-is-stable" => let first = None);
-        state.offsets.set_first_unstable(first);
+        self.offsets.set_first_unstable(first);
     }
-}
 
-impl State {
     fn needs_verification(&self, producer: ProducerIdAndEpoch) -> bool {
         let current = self
             .log

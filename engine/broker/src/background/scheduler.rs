@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use highwater_partition::Partition;
 use highwater_types::{Knob, plant};
 
 use crate::base::context::BrokerContext;
@@ -162,7 +161,7 @@ impl Scheduler {
             &mut done.flush,
             Duration::from_millis(settings.flush_interval_ms),
         ) {
-            ctx.catalog().partitions().for_each(Partition::flush);
+            ctx.catalog().partitions().for_each(|partition| partition.flush());
         }
         self.flush_topics(std::mem::replace(&mut done.tick, now), now);
         let checkpoint_interval = Duration::from_millis(settings.checkpoint_interval_ms);
@@ -197,7 +196,7 @@ impl Scheduler {
         for topic in self.ctx.catalog().topics() {
             let interval_ms = topic.settings.flush_ms.map(|ms| u128::from(ms.max(1)));
             if interval_ms.is_some_and(|ms| previous.as_millis() / ms != now.as_millis() / ms) {
-                topic.online_partitions().for_each(Partition::flush);
+                topic.online_partitions().for_each(|partition| partition.flush());
             }
         }
     }

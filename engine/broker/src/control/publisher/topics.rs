@@ -177,7 +177,7 @@ impl MetadataPublisher {
             self.apply_topic(&topic, &mut changes).await;
         }
         // Starts all syncs before it waits for the first one.
-        changes.created.iter().for_each(Partition::flush);
+        changes.created.iter().for_each(|partition| partition.flush());
         for partition in &changes.created {
             partition.sync_now().await;
         }

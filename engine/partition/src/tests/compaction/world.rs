@@ -158,7 +158,7 @@ impl World {
 
     fn append(&self, batch: &mut StagedBatch) -> u64 {
         let Replica { rt, partition, .. } = &self.replicas[self.leader];
-        let appended = partition.append_to_log(&mut partition.lock(), batch, None, rt.wall_ms());
+        let appended = partition.lock().append_to_log(batch, None, rt.wall_ms());
         partition.flush();
         self.settle();
         appended.expect("the append succeeds").base.0

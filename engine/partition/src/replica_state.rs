@@ -1,0 +1,147 @@
+//! The state of a replica behind the partition lock.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use highwater_log::Log;
+use highwater_replication::ReplicaOffsets;
+use highwater_runtime::{Kv, Runtime};
+use highwater_types::{BrokerId, LeaderEpoch, TopicIdPartition, TopicPartition};
+
+use crate::append_sizes::AppendSizes;
+use crate::compaction::Cleaning;
+use crate::delayed_fetch::DelayedFetches;
+use crate::delayed_produce::DelayedProduces;
+use crate::followers::Followers;
+use crate::leader_transfer::LeaderTransfer;
+use crate::lifecycle::Lifecycle;
+use crate::lost_ranges::LostRanges;
+use crate::packing_pressure::PackingState;
+use crate::ready_set::Subscribers;
+use crate::role::Role;
+use crate::suspect_segments::SuspectSegments;
+use crate::sync_state::SyncState;
+use crate::tail::TailCache;
+use crate::verification::Verifications;
+use crate::{AppendCounts, Offsets, Partition, PartitionConfig};
+
+/// The state behind the partition lock. Its methods are the steps that run while the lock is held,
+/// so none of them awaits.
+pub(crate) struct ReplicaState {
+    /// This broker.
+    pub(crate) me: BrokerId,
+    /// The incarnation of this broker process.
+    pub(crate) incarnation: u64,
+    pub(crate) key: TopicIdPartition,
+    pub(crate) runtime: Runtime,
+    /// The index store, for reopening the log.
+    pub(crate) kv: Option<Kv>,
+    /// The owner of this state, for the tasks that it starts.
+    pub(crate) owner: Weak<Partition>,
+    pub(crate) log: Log,
+    pub(crate) config: PartitionConfig,
+    pub(crate) lifecycle: Lifecycle,
+    /// The latest leader epoch in the metadata.
+    pub(crate) epoch: LeaderEpoch,
+    /// The leader epoch of the latest unclean election ([`PartitionState::unclean`]).
+    ///
+    /// [`PartitionState::unclean`]: highwater_metadata::PartitionState
+    pub(crate) unclean: LeaderEpoch,
+    pub(crate) role: Role,
+    /// Whether the metadata lists this replica in the ISR.
+    pub(crate) is_in_sync: bool,
+    /// When the pending timer of [`ReplicaState::refetch_after`] fires.
+    pub(crate) refetch_at: Option<Duration>,
+    pub(crate) offsets: Offsets,
+    pub(crate) delayed_produces: DelayedProduces,
+    pub(crate) delayed_fetches: DelayedFetches,
+    /// The ready sets to notify whenever this partition changes.
+    pub(crate) subscribers: Subscribers,
+    pub(crate) followers: Followers,
+    pub(crate) transfer: LeaderTransfer,
+    pub(crate) tail: TailCache,
+    pub(crate) cleaning: Cleaning,
+    pub(crate) packing: PackingState,
+    pub(crate) verifications: Verifications,
+    pub(crate) sync: SyncState,
+    pub(crate) lost: LostRanges,
+    pub(crate) suspects: SuspectSegments,
+    pub(crate) append_sizes: AppendSizes,
+    pub(crate) append_counts: AppendCounts,
+}
+
+impl ReplicaState {
+    pub(crate) fn new(
+        owner: &Weak<Partition>,
+        me: BrokerId,
+        runtime: &Runtime,
+        kv: Option<&Kv>,
+        mut log: Log,
+        config: PartitionConfig,
+    ) -> Self {
+        // The high watermark is not persisted: it starts at the log start and replication advances
+        // it.
+        let mut offsets = Offsets::at(log.start(), log.start());
+        offsets.appended(log.end());
+        let mut suspects = SuspectSegments::default();
+        suspects.on_open(log.segments());
+        log.set_journal(config.journal());
+        Self {
+            me,
+            incarnation: runtime.incarnation(),
+            key: TopicIdPartition::new(log.topic_id(), log.name().partition),
+            runtime: runtime.clone(),
+            kv: kv.cloned(),
+            owner: Weak::clone(owner),
+            lifecycle: Lifecycle::default(),
+            epoch: LeaderEpoch(0),
+            unclean: LeaderEpoch(0),
+            role: Role::Idle,
+            is_in_sync: false,
+            refetch_at: None,
+            offsets,
+            delayed_produces: DelayedProduces::default(),
+            delayed_fetches: DelayedFetches::default(),
+            subscribers: Subscribers::default(),
+            followers: Followers::default(),
+            transfer: LeaderTransfer::default(),
+            tail: TailCache::new(&config.tails),
+            verifications: Verifications::default(),
+            cleaning: Cleaning::default(),
+            packing: PackingState::default(),
+            sync: SyncState::default(),
+            lost: LostRanges::default(),
+            append_sizes: AppendSizes::default(),
+            append_counts: AppendCounts::default(),
+            suspects,
+            config,
+            log,
+        }
+    }
+
+    pub(crate) fn name(&self) -> &TopicPartition {
+        self.log.name()
+    }
+
+    /// A handle for a task that locks this state again later.
+    pub(crate) fn partition(&self) -> Arc<Partition> {
+        self.owner
+            .upgrade()
+            .expect("the caller has locked the partition")
+    }
+
+    /// The local log's start, end and synced offsets.
+    pub(crate) fn local_offsets(&self) -> ReplicaOffsets {
+        ReplicaOffsets {
+            start: self.log.start(),
+            end: self.log.end(),
+            synced: self.log.synced(),
+        }
+    }
+
+    /// Tells the replica fetcher, the followers' fetch sessions and other subscribers that this
+    /// partition has changed.
+    pub(crate) fn notify_subscribers(&mut self) {
+        self.subscribers.notify(self.key);
+    }
+}
