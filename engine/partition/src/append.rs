@@ -43,6 +43,15 @@ pub struct Appended {
     pub ack: Ack,
 }
 
+/// The result of [`Partition::append_all`].
+#[derive(Debug)]
+pub struct AppendedBatches {
+    /// The offset of the first record.
+    pub base_offset: Offset,
+    /// Completes when the last batch is committed.
+    pub ack: Ack,
+}
+
 /// The acknowledgement of an append.
 #[derive(Debug)]
 pub enum Ack {
@@ -141,8 +150,7 @@ impl Partition {
         self.lock().log.producers_mut().record_rejection(producer);
     }
 
-    /// Appends `batches` atomically: all or none. Returns the base offset of the first, and an
-    /// acknowledgement that completes when the last is committed.
+    /// Appends `batches` atomically: all or none.
     ///
     /// # Errors
     /// [`ProduceError`]: none of the batches is in the log. If the partition went offline, however,
@@ -151,7 +159,7 @@ impl Partition {
         &self,
         batches: &mut [StagedBatch],
         now_ms: i64,
-    ) -> Result<(Offset, Ack), ProduceError> {
+    ) -> Result<AppendedBatches, ProduceError> {
         let mut state = self.lock();
         state.may_append(Acks::All)?;
         for batch in &*batches {
@@ -168,7 +176,10 @@ impl Partition {
         }
         let end = state.log.end();
         if end == before {
-            return Ok((before, Ack::Done));
+            return Ok(AppendedBatches {
+                base_offset: before,
+                ack: Ack::Done,
+            });
         }
         state.after_append(bytes);
         let ack = if end <= state.offsets.high_watermark {
@@ -176,7 +187,10 @@ impl Partition {
         } else {
             Ack::Wait(state.delayed_produces.acks.wait_for(end))
         };
-        Ok((before, ack))
+        Ok(AppendedBatches {
+            base_offset: before,
+            ack,
+        })
     }
 }
 

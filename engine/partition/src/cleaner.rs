@@ -21,12 +21,21 @@ use crate::role::Role;
 pub struct PassReport {
     /// The offsets that were cleaned for the first time.
     pub dirty: Range<Offset>,
-    /// The number of segments before and after the pass, of those that it read.
-    pub segments: (usize, usize),
-    /// Their size in bytes before and after the pass.
-    pub bytes: (u64, u64),
+    /// The segments that the pass read.
+    pub before: SegmentTotals,
+    /// The segments that it left in their place.
+    pub after: SegmentTotals,
     /// Their records.
     pub stats: CleanerStats,
+}
+
+/// The number and the size of some segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentTotals {
+    /// The number of segments.
+    pub count: usize,
+    /// Their size in bytes.
+    pub len: u64,
 }
 
 impl Partition {
@@ -80,14 +89,20 @@ impl Partition {
         let inputs = groups.iter().flatten();
         let mut report = PassReport {
             dirty: pass.dirty(),
-            segments: (inputs.clone().count(), groups.len()),
-            bytes: (inputs.map(|input| input.len).sum(), 0),
+            before: SegmentTotals {
+                count: inputs.clone().count(),
+                len: inputs.map(|input| input.len).sum(),
+            },
+            after: SegmentTotals {
+                count: groups.len(),
+                len: 0,
+            },
             stats: CleanerStats::default(),
         };
         for group in groups {
             let (stats, len) = self.clean_group(&pass, &group).await?;
             report.stats.add(&stats);
-            report.bytes.1 += len;
+            report.after.len += len;
             self.await_packed(group[group.len() - 1].end).await;
         }
         self.await_log(|state| {

@@ -12,13 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_log::{
-    CleanError, ReadError, ResolveLimits, RewrittenSegment, SegmentWriter, SwapReason,
-};
-use highwater_replication::{state_after_repair, state_for_fetch};
+use highwater_log::{CleanError, ReadError, ResolveLimits};
+use highwater_replication::state_for_fetch;
 use highwater_runtime::task::timeout;
 use highwater_types::{
-    BrokerId, CleanOffsets, CompactionState, EpochEnd, Offset, ReplicaPosition, SegmentNo, plant,
+    BrokerId, CleanOffsets, CompactionState, EpochEnd, Offset, ReplicaPosition, plant,
 };
 
 use crate::follower::REFETCH_BACKOFF;
@@ -91,48 +89,6 @@ impl Partition {
             committed: state.offsets.high_watermark,
         };
         state.log.resolved_read(from, limits, max_bytes)
-    }
-
-    /// Creates the file that replaces the corrupt segment `no` of a compacted log.
-    ///
-    /// # Errors
-    /// See [`CleanError`].
-    pub fn begin_compacted_repair(&self, no: SegmentNo) -> Result<SegmentWriter, CleanError> {
-        let state = self.lock();
-        state.check_online()?;
-        state.log.repair_output(no)
-    }
-
-    /// Replaces a corrupt segment with `new`, whose batches were read with the compaction states
-    /// `sources`. Returns false if they cannot be combined with this log. If that is permanent, the
-    /// replica fetches its whole log again.
-    ///
-    /// # Errors
-    /// See [`CleanError`].
-    pub async fn finish_compacted_repair(
-        &self,
-        new: RewrittenSegment,
-        sources: &[CompactionState],
-    ) -> Result<bool, CleanError> {
-        let (start, mut fits) = (new.offsets().start, true);
-        let swapped = self.swap(new, SwapReason::Repair, |state| {
-            let combine = |own, source: &CompactionState| state_after_repair(own, start, *source);
-            let next = sources
-                .iter()
-                .try_fold(state.log.pending_compaction(), combine);
-            fits = next.is_some();
-            // This log cannot catch up with the source: the cleaner stops at the corrupt segment.
-            let reachable = state.log.pending_compaction().clean.max(start);
-            if sources.iter().any(|source| source.purged > reachable) {
-                state.cleaning.requests_restart = true;
-                state.notify_subscribers();
-            }
-            Ok(state.log.adopt_compaction(next.ok_or(CleanError::Changed)?))
-        });
-        match swapped.await {
-            Err(_) if !fits => Ok(false),
-            swapped => swapped.map(|()| true),
-        }
     }
 
     /// Runs sync jobs until `step`, which is called under the lock, returns true. Unlike

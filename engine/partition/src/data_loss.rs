@@ -9,12 +9,24 @@
 //! still have the head (see the broker's `report_data_loss`).
 
 use highwater_log::RecoveryReport;
-use highwater_types::{LeaderEpoch, Offset, SegmentNo};
+use highwater_types::{LeaderEpoch, Offset};
 
 use crate::Partition;
 use crate::lost_ranges::LostRanges;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
+
+/// What a replica has lost and not restored yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DataLoss {
+    /// Synced records are missing from the head of the log.
+    pub has_lost_head: bool,
+    /// The state of producers that have not expired may be missing.
+    pub lacks_producers: bool,
+    /// The replica waits to be removed from the ISR and ELR: it must discard its log, or it was
+    /// elected without the producer state.
+    pub must_leave_isr: bool,
+}
 
 impl Partition {
     /// Records the synced records that log recovery found missing. They are restored from other
@@ -23,10 +35,16 @@ impl Partition {
         self.lock().lost.record(report);
     }
 
-    /// Whether synced records are missing from the head of the log.
-    pub fn has_lost_head(&self) -> bool {
+    /// The losses that the controller must learn about.
+    pub fn data_loss(&self) -> DataLoss {
         let state = self.lock();
-        state.lost.head(state.log.start()).is_some()
+        let lacks_producers = state.log.producers().missing_from().is_some();
+        let has_resigned = matches!(state.role, Role::Resigned { .. });
+        DataLoss {
+            has_lost_head: state.lost.head(state.log.start()).is_some(),
+            lacks_producers,
+            must_leave_isr: state.cleaning.requests_restart || (has_resigned && lacks_producers),
+        }
     }
 
     /// The first offset that is known to be lost, or else the log end offset. `None` if the log is
@@ -38,17 +56,6 @@ impl Partition {
             .end()
             .min(state.lost.first().unwrap_or(Offset::MAX));
         (state.lifecycle.is_online() && state.epoch == epoch).then_some(end)
-    }
-
-    /// Records that segment `no` is intact: it passed verification or was repaired.
-    pub fn segment_verified(&self, no: SegmentNo) {
-        let range = self.sealed_range(no);
-        let mut state = self.lock();
-        state.log.segment_verified(no);
-        state.update_last_stable();
-        if let Some((start, end)) = range {
-            state.lost.on_repair(start, end);
-        }
     }
 }
 

@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use highwater_runtime::Lock;
+use highwater_types::Offset;
 
-use crate::Isolation;
+use crate::{Isolation, Partition};
 
 /// Counts the bytes that become readable for a parked Fetch request. Wakes the request when there
 /// are enough, or when another event requires a response. Kafka: `DelayedFetch`.
@@ -79,6 +80,43 @@ impl Future for Woken {
         }
         *slot = Some(cx.waker().clone());
         Poll::Pending
+    }
+}
+
+/// Delayed fetches.
+impl Partition {
+    /// Parks `waiter` on this partition until more bytes are readable. Wakes it immediately if the
+    /// isolation limit already differs from `seen` or the partition was deleted. Dropping the
+    /// returned guard unregisters it.
+    pub fn park(
+        self: &Arc<Self>,
+        waiter: &Arc<DelayedFetch>,
+        isolation: Isolation,
+        seen: Offset,
+    ) -> Parked {
+        let mut state = self.lock();
+        // An offline partition keeps its delayed fetches parked and wakes them when it recovers.
+        if state.lifecycle.is_deleted() || isolation.limit(&state.offsets) != seen {
+            waiter.wake();
+        }
+        let id = state.delayed_fetches.park(waiter, isolation);
+        Parked {
+            partition: Arc::clone(self),
+            id,
+        }
+    }
+}
+
+/// The registration of a delayed fetch with a partition. Unregisters on drop.
+#[derive(Debug)]
+pub struct Parked {
+    partition: Arc<Partition>,
+    id: u64,
+}
+
+impl Drop for Parked {
+    fn drop(&mut self) {
+        self.partition.lock().delayed_fetches.remove(self.id);
     }
 }
 

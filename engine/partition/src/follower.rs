@@ -40,7 +40,7 @@ impl Partition {
         // offset; see [`ReplicaPosition::requests_log_start`].
         let asks_start = state.lost.head(reached.start).is_some();
         Some(ReplicaPosition {
-            topic: self.topic_id(),
+            topic: state.key.topic,
             partition: self.name().partition,
             leader_epoch: state.epoch,
             end: reached.end,

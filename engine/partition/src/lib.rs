@@ -46,12 +46,14 @@ mod partition;
 mod producer_transfer;
 mod read;
 mod read_replica;
+mod reader;
 mod ready_set;
 mod replica_state;
 mod restart;
 mod retention;
 mod role;
 mod scrub;
+mod segment_handle;
 mod suspect_segments;
 mod sync;
 mod sync_state;
@@ -63,24 +65,27 @@ mod timestamps;
 mod transactions;
 mod verification;
 
-pub use append::{Ack, Acks, Appended};
-pub use cleaner::PassReport;
+pub use append::{Ack, Acks, Appended, AppendedBatches};
+pub use cleaner::{PassReport, SegmentTotals};
 pub use compaction::CleaningPause;
-pub use delayed_fetch::{DelayedFetch, Woken};
+pub use data_loss::DataLoss;
+pub use delayed_fetch::{DelayedFetch, Parked, Woken};
 pub use error::{AckError, OffsetError, ProduceError};
 pub use group_commit::GroupCommit;
 pub use lifecycle::Status;
-pub use metrics::{AppendCounts, LeaderSample, PartitionCounters, ReplicaSample};
+pub use metrics::{
+    AppendCounts, FollowerLag, LeaderSample, PartitionCounters, RecordCounts, ReplicaSample,
+};
 pub use offsets::Offsets;
-pub use packing::{batch_codec, batch_codec_of, segment_compression};
+pub use packing::{PackedSizes, batch_codec, batch_codec_of, segment_compression};
 pub use packing_pressure::{PACKER_POLL_INTERVAL, PackerSignal, Pressure};
 pub use partition::{Partition, PartitionConfig};
-pub use read::{
-    EncodedOptions, EpochFence, Fetching, Isolation, Lookup, Parked, ReadBudget, Readable,
-};
+pub use read::{EncodedOptions, EpochFence, Fetching, Isolation, Lookup, ReadBudget, Readable};
+pub use reader::{Reader, Watermarks};
 pub use ready_set::{Notified, ReadySet};
-pub use role::AlterIsrOutcome;
+pub use role::{AlterIsrOutcome, Membership};
 pub use scrub::UnreportedSegments;
+pub use segment_handle::SegmentHandle;
 pub use tail::TailMemory;
 pub use timestamps::FoundTime;
 pub use transactions::{Verification, marker_batch};

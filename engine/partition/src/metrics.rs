@@ -1,5 +1,6 @@
 //! What partitions count for metrics, and a snapshot of one replica for a scrape.
 
+use highwater_log::Log;
 use highwater_metadata::PartitionState;
 use highwater_record::{Flags, StagedBatch};
 use highwater_runtime::metrics::{Counter, Histogram};
@@ -48,29 +49,43 @@ impl PartitionCounters {
     }
 }
 
-/// What clients have appended, without duplicates. Index 0 is Kafka, and index 1 is MQTT.
+/// What clients have appended, without duplicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppendCounts {
+    /// From Kafka clients.
+    pub kafka: RecordCounts,
+    /// From MQTT clients.
+    pub mqtt: RecordCounts,
+}
+
+/// The number and the size of some records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecordCounts {
     /// The number of records.
-    pub records: [u64; 2],
+    pub records: u64,
     /// Their size in the log.
-    pub bytes: [u64; 2],
+    pub bytes: u64,
 }
 
 impl AppendCounts {
     #[inline]
     pub(crate) fn count(&mut self, batch: &StagedBatch) {
         let first = batch.frames().next();
-        let at = usize::from(first.is_some_and(|it| it.flags.has(Flags::ORIGIN_MQTT)));
-        self.records[at] += u64::from(batch.facts().record_count);
-        self.bytes[at] += batch.len() as u64;
+        let is_mqtt = first.is_some_and(|frame| frame.flags.has(Flags::ORIGIN_MQTT));
+        let counts = if is_mqtt {
+            &mut self.mqtt
+        } else {
+            &mut self.kafka
+        };
+        counts.records += u64::from(batch.facts().record_count);
+        counts.bytes += batch.len() as u64;
     }
 
     /// Adds `other` to these counts.
     pub fn add(&mut self, other: &Self) {
-        for at in 0..self.records.len() {
-            self.records[at] += other.records[at];
-            self.bytes[at] += other.bytes[at];
+        for (sum, added) in [(&mut self.kafka, other.kafka), (&mut self.mqtt, other.mqtt)] {
+            sum.records += added.records;
+            sum.bytes += added.bytes;
         }
     }
 }
@@ -84,9 +99,9 @@ pub struct ReplicaSample {
     pub offsets: Offsets,
     /// The size of the log.
     pub bytes: u64,
-    /// If the topic is compacted, the size of the sealed segments that the cleaner has not
-    /// processed, and that of all sealed segments.
-    pub dirty_and_sealed_bytes: Option<(u64, u64)>,
+    /// If the topic is compacted, the share of the sealed bytes that the cleaner has not processed,
+    /// from 0 to 1. Otherwise 0.
+    pub dirty_ratio: f64,
     /// The appends since the previous sample.
     pub appended: AppendCounts,
     /// Present if this broker is the leader.
@@ -104,9 +119,18 @@ pub struct LeaderSample {
     pub is_under_replicated: bool,
     /// Whether the ISR is smaller than `min.insync.replicas`.
     pub is_under_min_isr: bool,
-    /// By how many offsets each follower's log ends before the leader's. A follower that has not
-    /// fetched in this epoch is assumed to be where the epoch began.
-    pub follower_lags: Vec<(BrokerId, u64)>,
+    /// The lag of each follower.
+    pub follower_lags: Vec<FollowerLag>,
+}
+
+/// How far a follower is behind the leader.
+#[derive(Clone, Copy, Debug)]
+pub struct FollowerLag {
+    /// The follower.
+    pub follower: BrokerId,
+    /// By how many offsets its log ends before the leader's. A follower that has not fetched in this
+    /// epoch is assumed to be where the epoch began.
+    pub lag: u64,
 }
 
 impl Partition {
@@ -115,25 +139,16 @@ impl Partition {
     pub fn take_sample(&self) -> ReplicaSample {
         let mut state = self.lock();
         let (log, offsets) = (&state.log, state.offsets);
-        let dirty_and_sealed_bytes = log.config().compaction.map(|_| {
-            let (clean, mut sums) = (log.compaction().clean, (0, 0));
-            for segment in log.segments().filter(|it| it.sealed) {
-                sums.0 += if segment.end > clean {
-                    segment.bytes
-                } else {
-                    0
-                };
-                sums.1 += segment.bytes;
-            }
-            sums
-        });
         let leader = match &state.role {
             Role::Leading(leader) => {
                 let isr = leader.isr_state();
                 let lag = |id: &BrokerId| {
                     let end = leader.follower_offsets(*id).map(|it| it.end);
                     let end: Offset = end.unwrap_or(leader.epoch_start_offset());
-                    (*id, offsets.end.0.saturating_sub(end.0))
+                    FollowerLag {
+                        follower: *id,
+                        lag: offsets.end.0.saturating_sub(end.0),
+                    }
                 };
                 let followers = isr.replicas.iter().filter(|id| **id != state.me);
                 Some(LeaderSample {
@@ -150,7 +165,7 @@ impl Partition {
             is_offline: state.lifecycle.is_offline(),
             offsets,
             bytes: log.size(),
-            dirty_and_sealed_bytes,
+            dirty_ratio: dirty_ratio(log),
             leader,
             appended: std::mem::take(&mut state.append_counts),
         }
@@ -176,4 +191,18 @@ impl ReplicaState {
             }
         }
     }
+}
+
+fn dirty_ratio(log: &Log) -> f64 {
+    if log.config().compaction.is_none() {
+        return 0.0;
+    }
+    let (mut dirty_len, mut sealed_len) = (0, 0);
+    for segment in log.segments().filter(|segment| segment.sealed) {
+        sealed_len += segment.bytes;
+        if segment.end > log.compaction().clean {
+            dirty_len += segment.bytes;
+        }
+    }
+    dirty_len as f64 / sealed_len.max(1) as f64
 }

@@ -51,6 +51,15 @@ pub fn batch_codec_of(compression: Compression) -> BatchCodec {
     }
 }
 
+/// The size of a segment's file before and after packing, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PackedSizes {
+    /// The length of the plain file.
+    pub plain_len: u64,
+    /// The length of the packed file.
+    pub packed_len: u64,
+}
+
 impl Partition {
     /// Whether [`Partition::measure_segment`] has work.
     #[must_use]
@@ -143,18 +152,18 @@ impl Partition {
         Ok(())
     }
 
-    /// Packs a segment that is due. Returns the lengths of its plain and its packed file,
-    /// or `None` if there is none or it stays plain. At most one call per partition may be running.
+    /// Packs a segment that is due. Returns `None` if there is none or it stays plain.
+    /// At most one call per partition may be running.
     ///
     /// # Errors
     /// See [`CleanError`]. A corrupt segment has been queued for repair.
-    pub async fn pack_segment(&self) -> Result<Option<(u64, u64)>, CleanError> {
+    pub async fn pack_segment(&self) -> Result<Option<PackedSizes>, CleanError> {
         let packed = self.try_pack_segment().await;
         self.lock().packing.has_failed = !matches!(packed, Ok(_) | Err(CleanError::Changed));
         packed
     }
 
-    async fn try_pack_segment(&self) -> Result<Option<(u64, u64)>, CleanError> {
+    async fn try_pack_segment(&self) -> Result<Option<PackedSizes>, CleanError> {
         let packer = {
             let mut state = self.lock();
             state.check_writable()?;
@@ -168,7 +177,7 @@ impl Partition {
             return Ok(None);
         };
         let new = packer.finish().await?;
-        let bytes = (new.id.len, new.packed_len);
+        let (plain_len, packed_len) = (new.id.len, new.packed_len);
         let mut state = self.lock();
         state.check_online()?;
         plant!("unlinks-before-rename" => {
@@ -182,7 +191,10 @@ impl Partition {
         }
         swapped?;
         self.runtime.mark("packed.swapped");
-        Ok(Some(bytes))
+        Ok(Some(PackedSizes {
+            plain_len,
+            packed_len,
+        }))
     }
 
     /// Runs `packer` to the end of its pass. Returns `None` if the segment stays plain.

@@ -123,7 +123,11 @@ impl Partition {
 
     /// Whether `follower` is outside the ISR, and is writing a plain copy of a segment that this leader has packed.
     #[must_use]
-    pub fn is_unpacked_by(&self, follower: BrokerId, position: &ReplicaPosition) -> bool {
+    pub fn is_copying_packed_segment(
+        &self,
+        follower: BrokerId,
+        position: &ReplicaPosition,
+    ) -> bool {
         let state = self.lock();
         matches!(&state.role, Role::Leading(it) if it.maximal_isr().all(|id| id != follower))
             && state

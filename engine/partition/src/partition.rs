@@ -99,14 +99,9 @@ impl Partition {
         &self.name
     }
 
-    /// The topic id.
-    pub fn topic_id(&self) -> TopicId {
-        self.topic_id
-    }
-
     /// The topic id and partition index.
     pub fn key(&self) -> TopicIdPartition {
-        TopicIdPartition::new(self.topic_id(), self.name().partition)
+        TopicIdPartition::new(self.topic_id, self.name.partition)
     }
 
     /// Subscribes `ready_set` to changes of this partition until the caller drops it. Returns
@@ -123,11 +118,6 @@ impl Partition {
     /// The latest leader epoch in the metadata.
     pub fn epoch(&self) -> LeaderEpoch {
         self.lock().epoch
-    }
-
-    /// Whether the metadata lists this replica in the ISR.
-    pub fn is_in_sync(&self) -> bool {
-        self.lock().is_in_sync
     }
 
     /// Whether the partition is online, offline or deleted.

@@ -9,20 +9,12 @@
 
 use highwater_types::{Knob, ProducerPage, ReplicaPosition, plant};
 
-use crate::Partition;
 use crate::follower::REFETCH_BACKOFF;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
 /// The producers in one page, which then takes at most 4.2 MB.
 const PAGE_PRODUCERS_MAX: Knob<usize> = Knob::new("partition.producer.page.count", 20_000);
-
-impl Partition {
-    /// Whether this replica may lack the state of producers that have not expired.
-    pub fn lacks_producers(&self) -> bool {
-        self.lock().log.producers().missing_from().is_some()
-    }
-}
 
 impl ReplicaState {
     /// Returns the page that the follower at `position` requests, if the log can supply it there.

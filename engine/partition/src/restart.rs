@@ -8,21 +8,9 @@
 
 use highwater_types::{BrokerId, CompactionState, LeaderEpoch, Offset, ReplicaPosition};
 
-use crate::Partition;
 use crate::follower::REFETCH_BACKOFF;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
-
-impl Partition {
-    /// Whether this replica waits to be removed from the ISR and ELR: it must discard its log, or
-    /// it was elected without the producer state.
-    pub fn must_leave_isr(&self) -> bool {
-        let state = self.lock();
-        let has_resigned = matches!(state.role, Role::Resigned { .. });
-        state.cleaning.requests_restart
-            || (has_resigned && state.log.producers().missing_from().is_some())
-    }
-}
 
 impl ReplicaState {
     /// Applies [`highwater_types::FetchResult::Restart`], unless it was applied before.

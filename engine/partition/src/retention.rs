@@ -10,7 +10,7 @@ impl Partition {
     /// Frees the part of the tail cache that was unused since the last call. Also forgets which bytes
     /// of the log were verified, so that reads from the file are verified again, and removes the partial
     /// files that are no longer needed.
-    pub fn release_tail(&self) {
+    pub fn release_idle_caches(&self) {
         let mut state = self.lock();
         state.tail.release_idle();
         state.log.reset_verified();

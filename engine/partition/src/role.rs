@@ -44,6 +44,19 @@ pub(crate) enum Role {
     Following(Option<BrokerId>),
 }
 
+/// A replica's place in the replica set of its partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Membership {
+    /// Whether the metadata lists this replica in the ISR.
+    pub is_in_sync: bool,
+    /// The leader that this broker fetches from; `None` if it is not a follower or there is no leader.
+    pub followed_leader: Option<BrokerId>,
+    /// Whether the partition has replicas on other brokers.
+    pub has_other_replicas: bool,
+    /// Whether another ISR member could lead instead of this broker. Always true on a follower.
+    pub has_other_isr_members: bool,
+}
+
 /// The outcome of sending an [`IsrChange`] to the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlterIsrOutcome {
@@ -193,7 +206,7 @@ impl Partition {
             Role::Idle | Role::Following(_) => return None,
         };
         let change = IsrChange {
-            topic: self.topic_id(),
+            topic: state.key.topic,
             partition: self.name().partition,
             leader_epoch,
             partition_epoch,
@@ -226,7 +239,7 @@ impl Partition {
     }
 
     /// Discards the follower state of `broker`, which was fenced or has restarted.
-    pub fn forget_replica(&self, broker: BrokerId) {
+    pub fn remove_follower(&self, broker: BrokerId) {
         let mut state = self.lock();
         if let Role::Leading(leader_state) = &mut state.role
             && !leader_state.is_sole_replica()
@@ -250,17 +263,21 @@ impl Partition {
         }
     }
 
-    /// Whether the partition has replicas on other brokers.
-    pub fn has_other_replicas(&self) -> bool {
-        self.lock().has_other_replicas()
-    }
-
-    /// Whether another ISR member could lead instead of this broker. Always true on a follower.
-    pub fn has_other_isr_members(&self) -> bool {
-        match &self.lock().role {
-            Role::Leading(leader_state) => leader_state.isr_state().in_sync.len() > 1,
-            Role::Following(_) => true,
-            Role::Idle | Role::Resigned { .. } => false,
+    /// A consistent snapshot of this replica's place in the replica set.
+    pub fn membership(&self) -> Membership {
+        let state = self.lock();
+        Membership {
+            is_in_sync: state.is_in_sync,
+            followed_leader: match state.role {
+                Role::Following(leader) => leader,
+                Role::Idle | Role::Leading(_) | Role::Resigned { .. } => None,
+            },
+            has_other_replicas: state.has_other_replicas(),
+            has_other_isr_members: match &state.role {
+                Role::Leading(leader) => leader.isr_state().in_sync.len() > 1,
+                Role::Following(_) => true,
+                Role::Idle | Role::Resigned { .. } => false,
+            },
         }
     }
 
@@ -276,16 +293,6 @@ impl Partition {
     /// Whether this broker leads the partition.
     pub fn is_leader(&self) -> bool {
         matches!(self.lock().role, Role::Leading(_))
-    }
-
-    /// The leader that this broker fetches from, and its epoch; `None` if this broker is not a
-    /// follower or there is no leader.
-    pub fn followed_leader(&self) -> Option<(BrokerId, LeaderEpoch)> {
-        let state = self.lock();
-        match state.role {
-            Role::Following(Some(leader)) => Some((leader, state.epoch)),
-            _ => None,
-        }
     }
 }
 
@@ -525,6 +532,12 @@ impl ReplicaState {
         if let Some(committed) = committed {
             self.commit_to(committed);
         }
+    }
+
+    /// Whether the high watermark is still below the start of this leader's epoch, so that a
+    /// previous leader may have committed more (KIP-207).
+    pub(crate) fn may_lack_commits(&self) -> bool {
+        matches!(&self.role, Role::Leading(leader) if !leader.is_sole_replica() && self.offsets.high_watermark < leader.epoch_start_offset())
     }
 
     /// Whether the newest unclean leader election came after the newest epoch in this log.

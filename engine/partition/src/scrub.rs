@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_log::{ReadError, ReplaceError, Replacement, SegmentRange, SyncedReplacement};
+use highwater_log::{ReadError, SegmentRange};
 use highwater_runtime::DiskErrorKind;
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo};
 
@@ -65,18 +65,6 @@ impl Partition {
         })
     }
 
-    /// The start and end offsets of segment `no`; `None` if it does not exist or is active, or if
-    /// the partition was deleted.
-    pub fn sealed_range(&self, no: SegmentNo) -> Option<(Offset, Offset)> {
-        let state = self.lock();
-        if state.lifecycle.is_deleted() {
-            return None;
-        }
-        let mut sealed = state.log.sealed_segments();
-        let found = sealed.find(|sealed| sealed.no == no);
-        found.map(|sealed| (sealed.start, sealed.end))
-    }
-
     /// Queues the segment that contains offset `from` for verification. An active segment is sealed
     /// first if there are other replicas; see [`Partition::roll_by_time`].
     pub fn suspect_at(&self, from: Offset) {
@@ -87,15 +75,10 @@ impl Partition {
         state.suspect_offset(from);
     }
 
-    /// Queues segment `no` for verification because it may be corrupt.
-    pub fn suspect_segment(&self, no: SegmentNo) {
-        self.lock().suspect(no);
-    }
-
     /// The offset of uncommitted records that this leader cannot send to its followers because they
     /// are corrupt. The high watermark cannot pass it while this broker leads.
     #[must_use]
-    pub fn stuck_at(&self) -> Option<Offset> {
+    pub fn unreplicable_offset(&self) -> Option<Offset> {
         let state = self.lock();
         let leads = matches!(state.role, Role::Leading(_)) && state.lifecycle.is_online();
         let (rejected, bytes_max) = state.suspects.unreadable_at().filter(|_| leads)?;
@@ -114,48 +97,10 @@ impl Partition {
             && segments.any(|it| state.suspects.is_queued(it.no) && it.end > state.log.start())
     }
 
-    /// Removes segment `no` from the suspects, where no repair task takes them.
-    pub fn clear_suspect(&self, no: SegmentNo) {
-        self.lock().suspects.unqueue(no);
-    }
-
     /// Removes and returns the segments that may be corrupt. The caller must verify them.
     #[must_use]
     pub fn take_suspects(&self) -> BTreeSet<SegmentNo> {
         self.lock().suspects.take_queued()
-    }
-
-    /// Marks segment `no` as corrupt, so that every later read from it is verified.
-    pub fn distrust(&self, no: SegmentNo) {
-        self.lock().log.invalidate_segment_cache(no);
-    }
-
-    /// Starts a replacement file for the corrupt segment `wanted`. At most one per partition may be
-    /// in progress.
-    ///
-    /// # Errors
-    /// See [`ReplaceError`].
-    pub fn replacement(&self, wanted: SealedSegment) -> Result<Replacement, ReplaceError> {
-        let state = self.lock();
-        if !state.lifecycle.is_online() {
-            return Err(ReplaceError::Changed(wanted.no));
-        }
-        state.log.replacement(wanted)
-    }
-
-    /// Serves segment `no` from its new file; durable after [`Partition::sync_now`].
-    ///
-    /// # Errors
-    /// See [`ReplaceError`].
-    pub fn replace(&self, no: SegmentNo, new: SyncedReplacement) -> Result<(), ReplaceError> {
-        let mut state = self.lock();
-        if !state.lifecycle.is_online() {
-            // The directory may be gone, or belong to a new topic with the same name.
-            return Err(ReplaceError::Changed(no));
-        }
-        let replaced = state.log.replace(new);
-        state.start_sync();
-        replaced
     }
 }
 

@@ -143,7 +143,7 @@ impl Partition {
     /// With `durability=fsync` reads are not served either. A previous incarnation may have seen
     /// the sync of these records fail, so a power loss could drop them, and a high watermark below
     /// them could be lower than one that clients have seen.
-    pub fn await_space(&self) {
+    pub fn take_offline_for_space(&self) {
         self.runtime.mark("partition.awaits-space");
         let mut state = self.lock();
         state

@@ -295,7 +295,8 @@ fn a_new_leader_reports_no_offsets_until_its_high_watermark_has_caught_up() {
     // The new leader has the record, but its high watermark is still below it.
     new.apply_partition_state(&led_by(TWO, 2, &[ONE, TWO]), None);
     let unknown = new
-        .watermarks(None)
+        .leader_reader(None)
+        .watermarks()
         .expect_err("the record may be committed");
     assert!(
         matches!(unknown, OffsetError::HighWatermarkUnknown(_)),
@@ -397,10 +398,11 @@ fn delete_records_completes_once_it_is_durable_on_the_follower() {
             max_bytes: 100,
             at_least_one: true,
             encoded: None,
-            any_replica: false,
             stall: true,
         };
-        leader.read(Offset(0), budget, Isolation::ReadUncommitted, None)
+        leader
+            .leader_reader(None)
+            .read(Offset(0), budget, Isolation::ReadUncommitted)
     };
     let trimmed = rt.block_on(leader.delete_records(Some(Offset(1)), Duration::ZERO));
     trimmed.expect_err("the follower has not fetched the new log start");
@@ -703,7 +705,9 @@ fn delete_records_succeeds_on_retry_after_a_failed_sync() {
 fn a_leader_seals_a_segment_with_a_sector_that_cannot_be_read() {
     let (rt, _, leader, _) = replicated();
     assert!(rt.sim_disk().make_unreadable("orders-0/0.msg", 0, 512));
-    let found = leader.find_time(0, Isolation::ReadUncommitted, None, false);
+    let found = leader
+        .leader_reader(None)
+        .find_time(0, Isolation::ReadUncommitted);
     found.expect_err("it cannot be read");
     leader.roll_by_time(NOW_MS, true);
     assert_eq!(leader.take_suspects().len(), 1, "it is queued for repair");
@@ -729,7 +733,9 @@ fn segment_files_match_again_after_a_truncation_once_the_leader_rolls() {
     assert_ne!(no(&one), no(&two), "truncation used a segment number");
     // Corruption makes the leader roll the segment.
     assert!(other.sim_disk().make_unreadable("orders-0/0.msg", 0, 512));
-    let found = two.find_time(0, Isolation::ReadUncommitted, None, false);
+    let found = two
+        .leader_reader(None)
+        .find_time(0, Isolation::ReadUncommitted);
     found.expect_err("it cannot be read");
     two.roll_by_time(NOW_MS, true);
     append(&two, 2, "c").expect("space");

@@ -3,7 +3,7 @@
 use highwater_log::{Log, ReadError, TimestampAndOffset};
 use highwater_types::{LeaderEpoch, Offset};
 
-use crate::{EpochFence, Isolation, OffsetError, Partition};
+use crate::{Isolation, OffsetError, Reader};
 
 /// The result of an offset lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,14 +16,14 @@ pub struct FoundTime {
     pub epoch: LeaderEpoch,
 }
 
-impl Partition {
-    /// Loads what [`Partition::find_time`] reads for `timestamp`, or [`Partition::find_max_time`]
+impl Reader<'_> {
+    /// Loads what [`Reader::find_time`] reads for `timestamp`, or [`Reader::find_max_time`]
     /// without one. These block their core on whatever is not in memory, and report any error.
-    pub async fn prefetch_time(&self, timestamp: Option<i64>) {
-        let runtime = &self.runtime;
+    pub async fn prefetch_time(self, timestamp: Option<i64>) {
+        let runtime = &self.partition.runtime;
         if let Some(summaries) = self.with_readable_log(|log| log.load_max_timestamps(runtime)) {
             let summaries = summaries.await;
-            self.lock().log.set_max_timestamps(summaries);
+            self.partition.lock().log.set_max_timestamps(summaries);
         }
         // First the index, then the batches.
         for _ in 0..2 {
@@ -34,59 +34,48 @@ impl Partition {
     }
 
     /// The first record below `isolation`'s limit with a timestamp of `timestamp` ms or more.
-    /// With `any_replica`, an in-sync follower also responds.
     ///
     /// # Errors
     /// [`OffsetError`].
     pub fn find_time(
-        &self,
+        self,
         timestamp: i64,
         isolation: Isolation,
-        fence: EpochFence,
-        any_replica: bool,
     ) -> Result<Option<FoundTime>, OffsetError> {
         let find = |log: &Log, limit| log.offset_for_time(timestamp, limit);
-        let found = self.find_below(isolation, fence, any_replica, find)?;
-        self.runtime.mark("offsets.by-time");
+        let found = self.find_below(isolation, find)?;
+        self.partition.runtime.mark("offsets.by-time");
         Ok(found)
     }
 
-    /// The first record with the largest timestamp below `isolation`'s limit. With `any_replica`,
-    /// an in-sync follower also responds.
+    /// The first record with the largest timestamp below `isolation`'s limit.
     ///
     /// # Errors
     /// [`OffsetError`].
-    pub fn find_max_time(
-        &self,
-        isolation: Isolation,
-        fence: EpochFence,
-        any_replica: bool,
-    ) -> Result<Option<FoundTime>, OffsetError> {
-        self.find_below(isolation, fence, any_replica, Log::max_timestamp)
+    pub fn find_max_time(self, isolation: Isolation) -> Result<Option<FoundTime>, OffsetError> {
+        self.find_below(isolation, Log::max_timestamp)
     }
 
-    fn with_readable_log<T>(&self, read: impl FnOnce(&Log) -> Option<T>) -> Option<T> {
-        let state = self.lock();
-        state.readable(None, true).ok()?;
+    fn with_readable_log<T>(self, read: impl FnOnce(&Log) -> Option<T>) -> Option<T> {
+        let state = self.partition.lock();
+        self.admit(&state).ok()?;
         read(&state.log)
     }
 
     fn find_below(
-        &self,
+        self,
         isolation: Isolation,
-        fence: EpochFence,
-        any_replica: bool,
         find: impl FnOnce(&Log, Offset) -> Result<Option<TimestampAndOffset>, ReadError>,
     ) -> Result<Option<FoundTime>, OffsetError> {
-        let state = self.lock();
-        let limit = isolation.limit(&state.readable(fence, any_replica)?);
+        let state = self.partition.lock();
+        let limit = isolation.limit(&self.admit(&state)?);
         let found = find(&state.log, limit);
         drop(state);
-        let found = found.map_err(|error| self.lock().on_read_error(error))?;
-        Ok(found.map(|(offset, timestamp, epoch)| FoundTime {
-            offset,
-            timestamp,
-            epoch,
+        let found = found.map_err(|error| self.partition.lock().on_read_error(error))?;
+        Ok(found.map(|found| FoundTime {
+            offset: found.offset,
+            timestamp: found.timestamp,
+            epoch: found.epoch,
         }))
     }
 }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_log::{AbortedTransaction, AppendError, ReadError};
+use highwater_log::AppendError;
 use highwater_record::{BatchFacts, StagedBatch, TransactionMarker, TransactionOutcome};
 use highwater_runtime::Observation;
-use highwater_types::{EndTransaction, Offset, ProducerIdAndEpoch, TransactionSequence, plant};
+use highwater_types::{EndTransaction, ProducerIdAndEpoch, TransactionSequence, plant};
 
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
@@ -162,24 +162,5 @@ impl ReplicaState {
         // The log rejects the batches of a fenced producer.
         let is_fenced = current > Some(producer.epoch);
         !is_open && !is_fenced && !self.verifications.is_verified(producer)
-    }
-
-    /// The aborted transactions that a `read_committed` consumer needs for `[from, end)`, and the
-    /// offset at which the read must stop: `end`, or the start of a range in which corruption hides
-    /// the outcome of transactions.
-    ///
-    /// # Errors
-    /// As [`highwater_log::Log::aborted_transactions`], if `from` is in such a range.
-    pub(crate) fn aborted_from(
-        &self,
-        from: Offset,
-        end: Offset,
-    ) -> Result<(Vec<AbortedTransaction>, Offset), ReadError> {
-        match self.log.aborted_transactions(from, end) {
-            Err(ReadError::TransactionsUnknown { from: unknown, .. }) if from < unknown => {
-                self.aborted_from(from, unknown)
-            }
-            found => Ok((found?, end)),
-        }
     }
 }

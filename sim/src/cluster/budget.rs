@@ -152,7 +152,7 @@ impl SimCluster {
             && replica.is_some_and(|replica| {
                 let dir = replica.name().to_string();
                 replica.intact_end(state.leader_epoch) == Some(replica.offsets().end)
-                    && !replica.lacks_producers()
+                    && !replica.data_loss().lacks_producers
                     && self.corrupt_files(node, &dir).is_empty()
             })
     }

@@ -437,7 +437,9 @@ fn check_leader(
     {
         LOCAL_START
     } else if local.end < end
-        || local.start < end && epoch.is_some() && partition.epoch_at(Offset(end.0 - 1)) != epoch
+        || local.start < end
+            && epoch.is_some()
+            && partition.with_log(|log| log.epochs().epoch_at(Offset(end.0 - 1))) != epoch
     {
         "tier continuity: the log of a leader reaches the end of the tier, and agrees with it"
     } else {

@@ -296,8 +296,8 @@ impl ReplicaRecording {
         let role = match partition.status() {
             PartitionStatus::Offline(_) => Role::Offline,
             _ if partition.is_leader() => Role::Leader,
-            _ => match partition.followed_leader() {
-                Some((leader, _)) => Role::Follower(leader.0 as u8),
+            _ => match partition.membership().followed_leader {
+                Some(leader) => Role::Follower(leader.0 as u8),
                 None => Role::Idle,
             },
         };
@@ -324,7 +324,7 @@ impl ReplicaRecording {
             };
             if self.offsets.set(now, Some(offsets)) {
                 self.epochs.set(now, epochs_of(log));
-                self.topic_ids.set(now, partition.topic_id());
+                self.topic_ids.set(now, partition.key().topic);
             }
         });
     }

@@ -161,7 +161,9 @@ impl Scheduler {
             &mut done.flush,
             Duration::from_millis(settings.flush_interval_ms),
         ) {
-            ctx.catalog().partitions().for_each(|partition| partition.flush());
+            ctx.catalog()
+                .partitions()
+                .for_each(|partition| partition.flush());
         }
         self.flush_topics(std::mem::replace(&mut done.tick, now), now);
         let checkpoint_interval = Duration::from_millis(settings.checkpoint_interval_ms);
@@ -196,7 +198,9 @@ impl Scheduler {
         for topic in self.ctx.catalog().topics() {
             let interval_ms = topic.settings.flush_ms.map(|ms| u128::from(ms.max(1)));
             if interval_ms.is_some_and(|ms| previous.as_millis() / ms != now.as_millis() / ms) {
-                topic.online_partitions().for_each(|partition| partition.flush());
+                topic
+                    .online_partitions()
+                    .for_each(|partition| partition.flush());
             }
         }
     }

@@ -207,13 +207,14 @@ fn a_read_of_one_byte_from_any_offset_reaches_the_next_record() {
             min_bytes: 0,
             allows_zstd: true,
         }),
-        any_replica: false,
         stall: false,
     };
     for (from, expected) in (0..14).zip([0].into_iter().chain([12; 12]).chain([13])) {
-        let read = world
-            .at(0)
-            .read(Offset(from), budget, Isolation::ReadCommitted, None);
+        let read =
+            world
+                .at(0)
+                .leader_reader(None)
+                .read(Offset(from), budget, Isolation::ReadCommitted);
         let Ok(Lookup::Done(Readable::Stored { bytes, seed, .. })) = read else {
             panic!("offset {from}: {read:?}");
         };
@@ -363,11 +364,11 @@ fn a_replica_that_lost_its_compaction_state_and_needs_a_repair_is_fetched_again(
     });
     world.catch_up(1);
     assert!(!world.repair(1, SegmentNo(0), 0));
-    assert!(world.at(1).must_leave_isr());
+    assert!(world.at(1).data_loss().must_leave_isr);
     world.catch_up(1);
-    assert_eq!(world.at(1).sealed_range(SegmentNo(0)), None);
+    assert_eq!(world.at(1).segment(SegmentNo(0)).sealed_range(), None);
     assert_eq!(world.text(1), "2:b=1");
-    assert!(!world.at(1).must_leave_isr());
+    assert!(!world.at(1).data_loss().must_leave_isr);
 }
 
 /// Replica 1 has restarted its log at offset 2, inside a batch and an open transaction.
@@ -377,7 +378,7 @@ fn follower_without_producers() -> World {
     world.write(Some(5), "b=1 c=1");
     let deleted = world.at(0).delete_records(Some(Offset(2)), Duration::ZERO);
     world.replicas[0].rt.block_on(deleted).expect("committed");
-    assert!(world.fetch(1, 1) && world.at(1).lacks_producers());
+    assert!(world.fetch(1, 1) && world.at(1).data_loss().lacks_producers);
     world
 }
 
@@ -390,7 +391,7 @@ fn a_restarted_follower_keeps_the_open_transactions_of_deleted_batches() {
         .at(1)
         .with_log(|log| log.producers().open_transaction(ProducerId(100)));
     assert_eq!(open, Some(Offset(0)));
-    assert!(!world.at(1).lacks_producers());
+    assert!(!world.at(1).data_loss().lacks_producers);
 }
 
 #[test]
@@ -400,5 +401,5 @@ fn a_replica_without_producer_state_does_not_lead_while_the_isr_has_another_memb
     world
         .at(1)
         .apply_partition_state(&led_by(BrokerId(2), 9, &replicas), None);
-    assert!(!world.at(1).is_leader() && world.at(1).must_leave_isr());
+    assert!(!world.at(1).is_leader() && world.at(1).data_loss().must_leave_isr);
 }

@@ -97,11 +97,11 @@ fn a_corrupt_marker_withholds_only_transactional_records_from_read_committed() {
             max_bytes: 1,
             at_least_one: true,
             encoded: None,
-            any_replica: false,
             stall: true,
         };
         leader
-            .read(Offset(from), budget, Isolation::ReadCommitted, None)
+            .leader_reader(None)
+            .read(Offset(from), budget, Isolation::ReadCommitted)
             .map(drop)
     };
     read(0).expect_err("the transaction may have been aborted");

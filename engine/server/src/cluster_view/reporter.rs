@@ -10,7 +10,7 @@ use highwater_broker::Broker;
 use highwater_broker::access::read_local;
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::MqttFrontend;
-use highwater_partition::Partition;
+use highwater_partition::{Partition, Watermarks};
 use highwater_protocol_peer::{Handlers, PeerRejection, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::{timeout, yield_now};
@@ -168,8 +168,12 @@ impl Reporter {
             let Some(replica) = catalog.with_key(query.partition) else {
                 continue;
             };
-            let led = replica.watermarks(None).ok().filter(|_| has_lease);
-            let offsets = led.map_or_else(|| replica.offsets(), |(offsets, _)| offsets);
+            let led = replica
+                .leader_reader(None)
+                .watermarks()
+                .ok()
+                .filter(|_| has_lease);
+            let offsets = led.map_or_else(|| replica.offsets(), |watermarks| watermarks.offsets);
             let (bytes, clean) = replica.with_log(|log| (log.size(), log.compaction().clean));
             let mut timestamps = Vec::new();
             let tier = self
@@ -177,7 +181,7 @@ impl Reporter {
                 .tiers()
                 .tier(query.partition)
                 .filter(|it| it.log.start < offsets.start);
-            if let Some((_, epoch)) = led {
+            if let Some(Watermarks { epoch, .. }) = led {
                 for committed in query.committed {
                     let range = (committed.max(offsets.start), offsets.last_stable);
                     let version = LogVersion { epoch, clean };

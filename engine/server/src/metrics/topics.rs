@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use highwater_metadata::settings::{MetricsDetail, MetricsSettings};
-use highwater_partition::{AppendCounts, LeaderSample, ReplicaSample};
+use highwater_partition::{AppendCounts, FollowerLag, LeaderSample, ReplicaSample};
 use highwater_runtime::Lock;
 use highwater_types::TopicId;
 
@@ -79,9 +79,7 @@ fn add_sums(scrape: &mut Scrape, topics: &[TopicSample]) {
     let (mut under_replicated, mut under_min_isr, mut dirty_ratio) = (0, 0, 0.0_f64);
     for (_, replica) in topics.iter().flat_map(|it| &it.replicas) {
         bytes += replica.bytes;
-        if let Some((dirty, sealed @ 1..)) = replica.dirty_and_sealed_bytes {
-            dirty_ratio = dirty_ratio.max(dirty as f64 / sealed as f64);
-        }
+        dirty_ratio = dirty_ratio.max(replica.dirty_ratio);
         match &replica.leader {
             _ if replica.is_offline => offline += 1,
             None => followers += 1,
@@ -89,7 +87,7 @@ fn add_sums(scrape: &mut Scrape, topics: &[TopicSample]) {
                 leaders += 1;
                 under_replicated += u64::from(leader.is_under_replicated);
                 under_min_isr += u64::from(leader.is_under_min_isr);
-                let lags = leader.follower_lags.iter().map(|(_, lag)| *lag);
+                let lags = leader.follower_lags.iter().map(|follower| follower.lag);
                 lag_max = lags.fold(lag_max, u64::max);
             }
         }
@@ -111,7 +109,7 @@ fn add_topic(
     limit: &mut SeriesLimit,
 ) {
     // Most topics never get an MQTT message.
-    let protocols = appended.map_or(0, |it| 1 + usize::from(it.records[1] > 0));
+    let protocols = appended.map_or(0, |it| 1 + usize::from(it.mqtt.records > 0));
     let has_replicas = !topic.replicas.is_empty();
     let sizes = usize::from(has_replicas) + usize::from(topic.tiered_bytes.is_some());
     if !limit.admit(2 * protocols + sizes) {
@@ -125,10 +123,13 @@ fn add_topic(
         scrape.count(M::TopicSize, &[&topic.name], bytes);
     }
     let Some(appended) = appended else { return };
-    for (at, protocol) in ["kafka", "mqtt"].iter().enumerate().take(protocols) {
+    for (protocol, counts) in [("kafka", appended.kafka), ("mqtt", appended.mqtt)]
+        .iter()
+        .take(protocols)
+    {
         let labels: [&dyn Display; 2] = [&topic.name, protocol];
-        scrape.count(M::TopicRecords, &labels, appended.records[at]);
-        scrape.count(M::TopicBytes, &labels, appended.bytes[at]);
+        scrape.count(M::TopicRecords, &labels, counts.records);
+        scrape.count(M::TopicBytes, &labels, counts.bytes);
     }
 }
 
@@ -151,7 +152,7 @@ fn add_partition(
         for (metric, value) in gauges {
             scrape.count(metric, &labels, value);
         }
-        for (follower, lag) in &leader.follower_lags {
+        for FollowerLag { follower, lag } in &leader.follower_lags {
             scrape.count(M::ReplicaLag, &[labels[0], labels[1], &follower.0], *lag);
         }
     }

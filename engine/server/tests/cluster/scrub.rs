@@ -440,7 +440,7 @@ fn a_follower_with_the_leaders_batches_is_intact_if_the_metadata_describes_anoth
         let catalog = follower.broker.catalog();
         let replica = catalog.named("t").expect("it is served").partitions[0].online();
         let replica = replica.expect("a replica");
-        replica.suspect_segment(SegmentNo(1));
+        replica.segment(SegmentNo(1)).suspect();
         world.sleep(Duration::from_secs(5)).await;
         assert!(!replica.has_suspects());
         assert_eq!(follower.runtime.marked("segment.corrupt"), 0);

@@ -71,7 +71,7 @@ impl Copier {
             .with_key(key)
             .cloned()
             .ok_or(OffsetError::NotLeader)?;
-        let committed = partition.watermarks(Some(epoch))?.0;
+        let committed = partition.leader_reader(Some(epoch)).watermarks()?.offsets;
         let cut = match known.unwrap_or(Cut::Pending(committed.high_watermark)) {
             Cut::Pending(offset) if committed.last_stable >= offset => committed.high_watermark,
             Cut::At(offset) => offset,
@@ -119,7 +119,7 @@ impl Copier {
         if is_done {
             self.pauses.lock().remove(&key);
         }
-        partition.check_epoch(Some(epoch))?;
+        partition.leader_reader(Some(epoch)).check_epoch()?;
         Ok(CopyStep {
             copy,
             cut: Cut::At(cut),

@@ -70,7 +70,8 @@ impl LossReporter {
         }
         let catalog = ctx.catalog();
         let fronts = catalog.partitions().filter(|one| {
-            one.has_lost_head() || (one.lacks_producers() && self.may_leave_isr(&one.key()))
+            one.data_loss().has_lost_head
+                || (one.data_loss().lacks_producers && self.may_leave_isr(&one.key()))
         });
         let lost: BTreeSet<TopicIdPartition> = fronts
             .map(|partition| partition.key())
@@ -135,7 +136,9 @@ impl LossReporter {
     /// periodically, so a failed report is repeated.
     pub(crate) async fn report_incomplete_replicas(&self) {
         let catalog = self.ctx.catalog();
-        let leaving = catalog.partitions().filter(|one| one.must_leave_isr());
+        let leaving = catalog
+            .partitions()
+            .filter(|one| one.data_loss().must_leave_isr);
         let lost: Vec<_> = leaving
             .map(|one| one.key())
             .chain(self.blocked_by_corruption())
@@ -164,7 +167,7 @@ impl LossReporter {
             known.is_some_and(|known| known.isr_and_elr().any(is_live))
                 && catalog
                     .with_key(*key)
-                    .is_some_and(|one| one.stuck_at().is_some())
+                    .is_some_and(|one| one.unreplicable_offset().is_some())
         });
         blocked
     }

@@ -89,11 +89,11 @@ impl ChunkSource<'_> {
             return Ok(block);
         }
         let len = BLOCK_BYTES.get();
-        if let Some(load) = partition.prefetch(from, len, fence) {
+        if let Some(load) = partition.replica_reader(fence).prefetch(from, len) {
             // The read reports any error.
             let _ = load.await;
         }
-        partition.check_epoch(fence)?;
+        partition.leader_reader(fence).check_epoch()?;
         let found = partition
             .with_log(|log| log.find(from, end, len, true))
             .inspect_err(|error| {
@@ -118,7 +118,7 @@ impl ChunkSource<'_> {
         }
         block.extend_from_slice(&batches);
         // In a later epoch, the log may have other records at these offsets.
-        partition.check_epoch(fence)?;
+        partition.leader_reader(fence).check_epoch()?;
         Ok(block)
     }
 }

@@ -5,6 +5,8 @@
 //! compaction states allow it. Otherwise the repair is retried: the replica that is behind cleans up
 //! to the other's offset soon. If that is the corrupt replica, it fetches its whole log again.
 
+use std::ops::Range;
+
 use std::sync::Arc;
 
 use highwater_log::CleanError;
@@ -21,7 +23,10 @@ pub(super) async fn copy_segment(
     partition: &Arc<Partition>,
     no: SegmentNo,
 ) -> Result<(), CopyError> {
-    let (start, end) = partition.sealed_range(no).ok_or(CleanError::Changed)?;
+    let Range { start, end } = partition
+        .segment(no)
+        .sealed_range()
+        .ok_or(CleanError::Changed)?;
     if end > partition.offsets().high_watermark {
         return Err(CopyError::Uncommitted);
     }
@@ -29,7 +34,7 @@ pub(super) async fn copy_segment(
         let log_start = log.start().min(log.durable_start());
         (log_start, log.pending_compaction().end())
     });
-    let mut writer = partition.begin_compacted_repair(no)?;
+    let mut writer = partition.segment(no).begin_compacted_repair()?;
     let mut sources = Vec::new();
     while writer.next() < end {
         let next = writer.next();
@@ -56,7 +61,11 @@ pub(super) async fn copy_segment(
         }
     }
     let new = writer.finish().await?;
-    if partition.finish_compacted_repair(new, &sources).await? {
+    if partition
+        .segment(no)
+        .finish_compacted_repair(new, &sources)
+        .await?
+    {
         Ok(())
     } else {
         Err(CopyError::OtherCompaction)

@@ -23,6 +23,7 @@ pub(crate) mod serve;
 mod unrepaired;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,8 +129,8 @@ impl Repairer {
                     None => true,
                 };
                 if let Some(partition) = partition.filter(|_| is_good) {
-                    partition.segment_verified(no);
-                    if let Some((_, end)) = partition.sealed_range(no) {
+                    partition.segment(no).mark_verified();
+                    if let Some(Range { end, .. }) = partition.segment(no).sealed_range() {
                         partition.await_packed(end).await;
                     }
                 }
@@ -163,9 +164,13 @@ impl Repairer {
         }
         let segments = self.unrepaired.lock().segments();
         // A deleted segment stays in the list until its next retry.
-        let kept = segments
-            .into_iter()
-            .filter_map(|(key, no)| catalog.with_key(key)?.sealed_range(no).map(|_| key));
+        let kept = segments.into_iter().filter_map(|(key, no)| {
+            catalog
+                .with_key(key)?
+                .segment(no)
+                .sealed_range()
+                .map(|_| key)
+        });
         kept.collect::<BTreeSet<_>>().len()
     }
 
@@ -209,7 +214,7 @@ impl Repairer {
             }
             (Some(Err(corruption)), _) => corruption,
         };
-        partition.distrust(no);
+        partition.segment(no).mark_corrupt();
         ctx.runtime.mark("segment.corrupt");
         let name = partition.name();
         let mut why = "no other replica is in sync".to_owned();
@@ -248,8 +253,8 @@ impl Repairer {
                 "{name}/{no}.msg is {corruption}; all other replicas have deleted the records before \
                  offset {start}, so this broker deleted them too"
             );
-            let range = partition.sealed_range(no);
-            return range.is_none_or(|(_, end)| end <= start);
+            let range = partition.segment(no).sealed_range();
+            return range.is_none_or(|range| range.end <= start);
         }
         self.log_unrepaired(partition, no, &corruption, &why);
         false
@@ -276,7 +281,7 @@ impl Repairer {
             );
         }
         if let Some(offset) = partition
-            .stuck_at()
+            .unreplicable_offset()
             .filter(|_| !ctx.has_other_eligible_replica(&partition.key()))
         {
             error!(
@@ -413,7 +418,7 @@ impl Repairer {
             }
             (same, _) => same,
         };
-        partition.replace(no, new?)?;
+        partition.segment(no).replace(new?)?;
         partition.sync_now().await;
         Ok(())
     }
@@ -428,7 +433,7 @@ impl Repairer {
     ) -> Result<(), CopyError> {
         let wanted = source.compute_checksum(no).await?;
         let new = source.rebuild(wanted).await?;
-        source.partition.replace(no, new)?;
+        source.partition.segment(no).replace(new)?;
         source.partition.sync_now().await;
         if is_on_record && source.partition.is_leader() {
             send_sealed_reports(&self.client, vec![report(source.partition, wanted)]).await;
@@ -443,7 +448,7 @@ async fn download_segment(
     partition: &Partition,
     record: SealedSegment,
 ) -> Result<SyncedReplacement, CopyError> {
-    let mut new = partition.replacement(record)?;
+    let mut new = partition.segment(record.no).begin_replacement(record)?;
     while !new.is_complete() {
         let segment = (record.no, record.start, record.end);
         new.add(&fetch_chunk(link, partition, segment, new.at()).await?)?;
@@ -485,8 +490,8 @@ fn lacks_creation_time(partition: &Partition, no: SegmentNo) -> bool {
 /// Whether this broker leads the partition and the log start offset lies inside segment `no`.
 fn is_prefix_deleted(partition: &Partition, no: SegmentNo) -> bool {
     let start = partition.offsets().start;
-    let range = partition.sealed_range(no);
-    partition.is_leader() && range.is_some_and(|(from, end)| from < start && start < end)
+    let range = partition.segment(no).sealed_range();
+    partition.is_leader() && range.is_some_and(|range| range.start < start && start < range.end)
 }
 
 pub(crate) async fn request_chunk(

@@ -12,6 +12,7 @@
 //! ```
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -54,8 +55,8 @@ impl Source<'_> {
     /// Computes the size and checksum that segment `no` will have when rebuilt from this source. A
     /// replacement file needs both before its first byte is written.
     pub(crate) async fn compute_checksum(&self, no: SegmentNo) -> Result<SealedSegment, CopyError> {
-        let range = self.partition.sealed_range(no);
-        let (start, end) = range.ok_or(CopyError::Absent)?;
+        let range = self.partition.segment(no).sealed_range();
+        let Range { start, end } = range.ok_or(CopyError::Absent)?;
         let mut check = SegmentVerifier::new(start, end, self.crc_seed());
         check.add(&self.header(no, end)?)?;
         while !check.is_done() {
@@ -77,7 +78,10 @@ impl Source<'_> {
         wanted: SealedSegment,
     ) -> Result<SyncedReplacement, CopyError> {
         let header = self.header(wanted.no, wanted.end)?;
-        let mut new = self.partition.replacement(wanted)?;
+        let mut new = self
+            .partition
+            .segment(wanted.no)
+            .begin_replacement(wanted)?;
         new.add(&header)?;
         while !new.is_complete() {
             new.add(&self.records(new.next()).await?)?;

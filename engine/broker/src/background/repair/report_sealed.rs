@@ -2,6 +2,7 @@
 //! verified against them.
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,10 +124,10 @@ impl SealedReporter {
         // on disk since, and a wrong checksum in the metadata would make healthy replicas look
         // corrupt.
         let Ok(content) = verify_segment(&self.ctx, partition, no, Duration::ZERO).await? else {
-            partition.suspect_segment(no);
+            partition.segment(no).suspect();
             return None;
         };
-        let (start, end) = partition.sealed_range(no)?;
+        let Range { start, end } = partition.segment(no).sealed_range()?;
         Some(SealedSegment {
             no,
             start,

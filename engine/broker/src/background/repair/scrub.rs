@@ -1,6 +1,7 @@
 //! The scrubber: periodically reads every sealed segment and compares it with the checksum that its
 //! leader reported.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,7 +139,7 @@ impl Scrubber {
                 .and_then(|record| checksum_mismatch(&content, &record)),
             Some(Err(corruption)) => Some(corruption),
             Some(Ok(_)) => {
-                partition.clear_suspect(no);
+                partition.segment(no).clear_suspect();
                 None
             }
             None => None,
@@ -146,12 +147,13 @@ impl Scrubber {
         let Some(corruption) = corruption else {
             return true;
         };
-        partition.suspect_segment(no);
+        partition.segment(no).suspect();
         if ctx.is_single_node() {
             let name = partition.name();
             let end = partition
-                .sealed_range(no)
-                .map_or(corruption.from, |(_, end)| end);
+                .segment(no)
+                .sealed_range()
+                .map_or(corruption.from, |range| range.end);
             error!(
                 ctx.runtime,
                 topic = %name.topic,
@@ -196,7 +198,7 @@ pub(super) async fn verify_segment(
     no: SegmentNo,
     pace: Duration,
 ) -> Option<Result<SegmentDigest, Corruption>> {
-    let (from, end) = partition.sealed_range(no)?;
+    let Range { start: from, end } = partition.segment(no).sealed_range()?;
     let mut reading = match partition.with_log(|log| log.begin_scrub(&ctx.runtime, no)) {
         Ok(reading) => reading?,
         Err(error) => {
@@ -207,7 +209,7 @@ pub(super) async fn verify_segment(
             }));
         }
     };
-    let is_unchanged = || partition.sealed_range(no) == Some((from, end));
+    let is_unchanged = || partition.segment(no).sealed_range() == Some(from..end);
     // An open file keeps the disk space of a deleted segment, and a truncated one is not corrupt.
     while is_unchanged() {
         if let Some(result) = reading.step().await.transpose() {
@@ -226,7 +228,7 @@ pub(super) fn recorded_segment(
     partition: &Partition,
     no: SegmentNo,
 ) -> Option<SealedSegment> {
-    let (start, end) = partition.sealed_range(no)?;
+    let Range { start, end } = partition.segment(no).sealed_range()?;
     if partition.with_log(|log| log.is_compacted()) {
         return None;
     }

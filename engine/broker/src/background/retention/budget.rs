@@ -293,7 +293,7 @@ impl BudgetEnforcer {
     fn counted_plain(&self, partition: &Partition) -> CountedPlain {
         if self.ctx.disk_space.is_low() && !partition.can_pack() {
             CountedPlain::All
-        } else if partition.is_in_sync() {
+        } else if partition.membership().is_in_sync {
             CountedPlain::Active
         } else {
             CountedPlain::None

@@ -10,8 +10,8 @@ use super::{Miss, TierRead, Tiers};
 use crate::replicas::key_index::FileName;
 
 impl Tiers {
-    /// Extends `local`, the result of [`Partition::find_time`] for `timestamp` or else of
-    /// [`Partition::find_max_time`], to the records that are only in the tier. The local lookup must
+    /// Extends `local`, the result of `Reader::find_time` for `timestamp` or else of
+    /// `Reader::find_max_time`, to the records that are only in the tier. The local lookup must
     /// come first, because records move from the disk to the tier.
     ///
     /// # Errors

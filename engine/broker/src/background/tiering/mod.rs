@@ -18,7 +18,7 @@ mod uploader;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{EpochFence, OffsetError, Offsets, Partition};
+use highwater_partition::{EpochFence, OffsetError, Offsets, Partition, Watermarks};
 use highwater_protocol_peer::{CommitTier, Handlers};
 use highwater_runtime::task::timeout;
 use highwater_types::{
@@ -107,7 +107,7 @@ impl Tiers {
     /// were either deleted while the topic was not tiered, or uploaded in a commit that the
     /// follower's metadata does not show yet.
     pub fn replica_log_start(&self, partition: &Partition, local_start: Offset) -> Option<Offset> {
-        if partition.check_epoch(None).is_ok() {
+        if partition.leader_reader(None).check_epoch().is_ok() {
             return Some(self.log_start(partition.key(), local_start));
         }
         let state = self.ctx.metadata.state();
@@ -116,17 +116,17 @@ impl Tiers {
         (start == local_start || log.is_some_and(|it| !it.is_empty())).then_some(start)
     }
 
-    /// Like [`Partition::epoch_at`], also for tiered records.
+    /// Like [`highwater_log::Log::epoch_at`], also for tiered records.
     pub fn epoch_at(&self, partition: &Partition, offset: Offset) -> Option<LeaderEpoch> {
         let tier = self.tier(partition.key()).filter(|it| offset < it.log.end);
         tier.and_then(|it| it.log.epoch_at(offset))
-            .or_else(|| partition.epoch_at(offset))
+            .or_else(|| partition.with_log(|log| log.epochs().epoch_at(offset)))
     }
 
-    /// Like [`Partition::epoch_end`], also for the epochs of tiered records.
+    /// Like [`highwater_partition::Reader::epoch_end`], also for the epochs of tiered records.
     ///
     /// # Errors
-    /// As [`Partition::epoch_end`].
+    /// As [`highwater_partition::Reader::epoch_end`].
     pub fn epoch_end(
         &self,
         partition: &Partition,
@@ -134,7 +134,8 @@ impl Tiers {
         fence: EpochFence,
     ) -> Result<Option<EpochEnd>, OffsetError> {
         Ok(partition
-            .epoch_end(asked, fence)?
+            .leader_reader(fence)
+            .epoch_end(asked)?
             .map(|local| match self.tier(partition.key()) {
                 Some(tier) if local.end_offset <= partition.offsets().start => {
                     tier.log.end_offset_for(asked, local.end_offset)
@@ -167,7 +168,7 @@ impl Tiers {
         if self.ctx.settings().remote.store.is_some()
             || self.ctx.tier_settings(partition.key()).is_some()
         {
-            partition.check_epoch(None)?;
+            partition.leader_reader(None).check_epoch()?;
         }
         match (self.begin_read(partition, reader), error) {
             (Some(read), _) if from >= read.offsets.start => Ok(read),
@@ -217,7 +218,7 @@ impl Tiers {
     ) -> Result<Option<Offset>, OffsetError> {
         let (ctx, key, mut to) = (&self.ctx, partition.key(), to);
         while ctx.tier_settings(key).is_some() {
-            let (offsets, epoch) = partition.watermarks(None)?;
+            let Watermarks { offsets, epoch } = partition.leader_reader(None).watermarks()?;
             let asked = *to.get_or_insert(offsets.high_watermark);
             if asked > offsets.high_watermark {
                 return Err(OffsetError::OutOfRange {

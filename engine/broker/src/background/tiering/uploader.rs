@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use highwater_log::ReadError;
-use highwater_partition::{OffsetError, Partition};
+use highwater_partition::{OffsetError, Partition, Watermarks};
 use highwater_record::{CrcSeed, write_placeholder};
 use highwater_remote::{ChunkBuilder, LogEditor, NewChunk, ObjectId};
 use highwater_runtime::error;
@@ -109,7 +109,14 @@ impl PartitionJob for Uploader {
             | Err(RemoteError::Partition(OffsetError::Log(ReadError::OutOfRange { .. }))) => {
                 Outcome::Skipped
             }
-            Err(_) if partition.check_epoch(Some(work.epoch)).is_err() => Outcome::Skipped,
+            Err(_)
+                if partition
+                    .leader_reader(Some(work.epoch))
+                    .check_epoch()
+                    .is_err() =>
+            {
+                Outcome::Skipped
+            }
             // The controller reports why the cluster does not own the store.
             Err(RemoteError::OtherOwner | RemoteError::Peer(_)) => {
                 self.ctx.runtime.sleep(TASK_BACKOFF).await;
@@ -142,7 +149,7 @@ impl Uploader {
         let catalog = ctx.catalog();
         let settings = &catalog.with_id(key.topic)?.settings;
         let tiering = settings.tiering?;
-        let (offsets, epoch) = partition.watermarks(None).ok()?;
+        let Watermarks { offsets, epoch } = partition.leader_reader(None).watermarks().ok()?;
         let mut input = retention::snapshot(ctx, partition, settings);
         let delay_ms = ctx.settings().initial_task_delay_ms.unwrap_or(0);
         if ctx.runtime.mono() < Duration::from_millis(delay_ms) {

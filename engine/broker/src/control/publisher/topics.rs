@@ -177,7 +177,10 @@ impl MetadataPublisher {
             self.apply_topic(&topic, &mut changes).await;
         }
         // Starts all syncs before it waits for the first one.
-        changes.created.iter().for_each(|partition| partition.flush());
+        changes
+            .created
+            .iter()
+            .for_each(|partition| partition.flush());
         for partition in &changes.created {
             partition.sync_now().await;
         }
@@ -282,7 +285,7 @@ impl MetadataPublisher {
             let catalog = self.ctx.catalog();
             catalog
                 .partitions()
-                .for_each(|partition| partition.forget_replica(id));
+                .for_each(|partition| partition.remove_follower(id));
         }
     }
 

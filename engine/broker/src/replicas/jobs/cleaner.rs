@@ -56,8 +56,8 @@ impl PartitionJob for LogCleaner {
             Ok(Some(report)) => {
                 let (counters, duration) = (&ctx.counters.cleaner, runtime.mono() - began);
                 counters.passes.add(1);
-                counters.read_bytes.add(report.bytes.0);
-                counters.written_bytes.add(report.bytes.1);
+                counters.read_bytes.add(report.before.len);
+                counters.written_bytes.add(report.after.len);
                 counters.busy_us.add(duration.as_micros() as u64);
                 let summary = describe(&report, duration);
                 info!(runtime, topic = %name.topic, partition = name.partition, "compacted {name} {summary}");
@@ -88,19 +88,19 @@ impl PartitionJob for LogCleaner {
 fn describe(report: &PassReport, duration: Duration) -> String {
     let PassReport {
         dirty,
-        segments,
-        bytes,
+        before,
+        after,
         stats,
     } = report;
     format!(
         "up to offset {} in {} ms: {} to {} bytes, {} to {} records, {} to {} segments",
         dirty.end,
         duration.as_millis(),
-        bytes.0,
-        bytes.1,
+        before.len,
+        after.len,
         stats.records_before,
         stats.records_after,
-        segments.0,
-        segments.1
+        before.count,
+        after.count
     )
 }

@@ -75,7 +75,8 @@ impl PartitionJob for Packer {
         match packed {
             Ok(None) if partition.has_segment_to_pack() => Outcome::Progress,
             Ok(None) | Err(CleanError::Changed) => Outcome::Skipped,
-            Ok(Some((plain, packed))) => {
+            Ok(Some(sizes)) => {
+                let (plain, packed) = (sizes.plain_len, sizes.packed_len);
                 counters.read_bytes.add(plain);
                 counters.written_bytes.add(packed);
                 debug!(

@@ -74,7 +74,7 @@ impl Indexer {
         if ctx.disk_space.is_short() || ctx.is_stopping() {
             return None;
         }
-        let (offsets, _) = partition.replica_watermarks(None).ok()?;
+        let offsets = partition.replica_reader(None).watermarks().ok()?.offsets;
         self.index.remove_stale(partition);
         let (interval, now) = (ctx.settings().key_index_interval_bytes, ctx.runtime.mono());
         let files = self.index.files_of(key);
@@ -104,7 +104,10 @@ impl Indexer {
         let mut builder = Builder::new(range.clone(), runtime.draw("key-index"));
         while !builder.is_done() && !ctx.is_stopping() {
             let (from, replica) = (builder.end(), Arc::clone(partition));
-            if let Some(fetching) = partition.prefetch(from, READ_BYTES.get(), None) {
+            if let Some(fetching) = partition
+                .replica_reader(None)
+                .prefetch(from, READ_BYTES.get())
+            {
                 // After an I/O error the read fails too.
                 let _ = fetching.await;
             }

@@ -76,7 +76,7 @@ impl LogManager {
     /// Releases the cached tails, blocks and buffers that were not used since the previous call.
     pub(crate) fn release_idle(&self) {
         for partition in self.ctx.catalog().partitions() {
-            partition.release_tail();
+            partition.release_idle_caches();
         }
         self.blocks.release_idle();
         self.buffers.release_idle();
@@ -156,7 +156,11 @@ impl LogManager {
         let mut checkpoints = self.offline_checkpoints(&catalog);
         checkpoints.extend(catalog.partitions().map(|partition| {
             let checkpoint = partition.with_log(|log| log.checkpoint());
-            (partition.topic_id(), partition.name().partition, checkpoint)
+            (
+                partition.key().topic,
+                partition.name().partition,
+                checkpoint,
+            )
         }));
         if let Err(error) = ctx.data_dir.publish_checkpoint(checkpoints).await {
             warn!(
@@ -176,7 +180,11 @@ impl LogManager {
             self.ctx.runtime.spawn("partition-close", async move {
                 let _permit = permits.acquire().await;
                 let checkpoint = partition.close().await;
-                let _ = sender.send((partition.topic_id(), partition.name().partition, checkpoint));
+                let _ = sender.send((
+                    partition.key().topic,
+                    partition.name().partition,
+                    checkpoint,
+                ));
             });
             closed
         });

@@ -139,7 +139,7 @@ impl LogManager {
                 let (runtime, kv) = (&ctx.runtime, ctx.kv.as_ref());
                 let partition = Partition::new(me, runtime, kv, log, config);
                 if recovery.no_space {
-                    partition.await_space();
+                    partition.take_offline_for_space();
                 }
                 plant!("lost-head-unreported" => let recovery = Default::default());
                 partition.record_loss(&recovery);

@@ -144,7 +144,7 @@ impl ReplicaFetchers {
         }
         let mut leaders = self.leaders.lock();
         for partition in self.ctx.catalog().partitions() {
-            let Some((leader, _)) = partition.followed_leader() else {
+            let Some(leader) = partition.membership().followed_leader else {
                 continue;
             };
             let ready_set = leaders.entry(leader).or_insert_with(|| {
@@ -300,7 +300,10 @@ impl ReplicaFetchers {
             };
             // An ISR member keeps fetching without space: the leader keeps it in the ISR only if no
             // other replica can replace it.
-            if self.ctx.budget.exceeds_volume() && is_in_budget() && !partition.is_in_sync() {
+            if self.ctx.budget.exceeds_volume()
+                && is_in_budget()
+                && !partition.membership().is_in_sync
+            {
                 partition.refetch_after(ROOM_POLL_INTERVAL);
                 continue;
             }
@@ -347,9 +350,7 @@ impl ReplicaFetchers {
 }
 
 fn follows(partition: &Partition, leader: BrokerId) -> bool {
-    partition
-        .followed_leader()
-        .is_some_and(|(followed, _)| followed == leader)
+    partition.membership().followed_leader == Some(leader)
 }
 
 fn key_of(position: &ReplicaPosition) -> TopicIdPartition {

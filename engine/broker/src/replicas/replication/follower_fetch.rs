@@ -301,7 +301,9 @@ impl FollowerSessions {
                 continue;
             };
             let partition = catalog.with_key(key);
-            if !partition.is_some_and(|partition| partition.is_unpacked_by(follower, &position)) {
+            if !partition
+                .is_some_and(|partition| partition.is_copying_packed_segment(follower, &position))
+            {
                 state.copy_slots.release(key);
             } else if !state.copy_slots.acquire(key, position.end, now) {
                 continue;

@@ -12,7 +12,7 @@ use highwater_log::AppendError;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
 use highwater_partition::{
-    Ack, Acks, DelayedFetch, Isolation, Partition, ProduceError, ReadBudget, Readable,
+    Ack, Acks, DelayedFetch, Isolation, Partition, ProduceError, ReadBudget, Readable, Watermarks,
 };
 use highwater_protocol_peer::{
     AppendOnce, PeerRejection, Request, Response, SeekQuery, SeekResult, SeekTarget,
@@ -152,9 +152,9 @@ impl Router {
             .broker
             .catalog()
             .with_key(partition)
-            .and_then(|it| it.replica_watermarks(None).ok());
+            .and_then(|it| it.replica_reader(None).watermarks().ok());
         let start = match local {
-            Some((offsets, _)) => offsets.start,
+            Some(watermarks) => watermarks.offsets.start,
             None => Box::pin(self.local_start(partition, LOCAL_START_TIMEOUT))
                 .await
                 .unwrap_or(tier.log.end),
@@ -277,7 +277,7 @@ pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: SeekQuery) -> Respo
             .with_key(TopicIdPartition::new(query.topic, index))
             .cloned()?;
         if let SeekTarget::Time(time) = target {
-            replica.prefetch_time(Some(time)).await;
+            replica.replica_reader(None).prefetch_time(Some(time)).await;
         }
         let result = resolve(broker, &replica, target).await?;
         Some((replica, result))
@@ -315,13 +315,15 @@ pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: SeekQuery) -> Respo
 
 /// Returns `None` unless `replica` is a leader that serves reads.
 async fn resolve(broker: &Broker, replica: &Partition, target: SeekTarget) -> Option<SeekResult> {
-    let (offsets, epoch) = replica.watermarks(None).ok()?;
+    let Watermarks { offsets, epoch } = replica.leader_reader(None).watermarks().ok()?;
     let offset = match target {
         SeekTarget::Offset(offset) if offset <= offsets.end => offset,
         SeekTarget::LocalStart => offsets.start,
         SeekTarget::Offset(_) | SeekTarget::End => offsets.last_stable,
         SeekTarget::Time(time) => {
-            let found = replica.find_time(time, Isolation::ReadCommitted, Some(epoch), false);
+            let found = replica
+                .leader_reader(Some(epoch))
+                .find_time(time, Isolation::ReadCommitted);
             broker
                 .tiers
                 .find_time(replica, Some(time), found.ok()?, None)
@@ -343,7 +345,6 @@ async fn timestamp_of(replica: &Partition, range: SeekResult, is_backward: bool)
         max_bytes: 1,
         at_least_one: true,
         encoded: None,
-        any_replica: false,
         stall: false,
     };
     let at = if is_backward {
@@ -351,7 +352,10 @@ async fn timestamp_of(replica: &Partition, range: SeekResult, is_backward: bool)
     } else {
         range.offset
     };
-    let read = replica.read_with_prefetch(at, budget, Isolation::ReadUncommitted, None);
+    let read =
+        replica
+            .leader_reader(None)
+            .read_with_prefetch(at, budget, Isolation::ReadUncommitted);
     let Readable::Stored { bytes, seed, .. } = read.await.ok()? else {
         unreachable!("the budget excludes the tail cache")
     };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_log::AbortedTransaction;
 use highwater_partition::{
-    DelayedFetch, EpochFence, Isolation, OffsetError, Partition, ReadBudget, Readable,
+    DelayedFetch, EpochFence, Isolation, OffsetError, Partition, ReadBudget, Readable, Watermarks,
 };
 use highwater_protocol_peer::{CommittedEnd, PeerRejection, Read, ReadOutcome, Response};
 use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
@@ -375,13 +375,13 @@ async fn read_replica(
         max_bytes: bytes_max as usize,
         at_least_one: true,
         encoded: None,
-        any_replica: true,
         stall: false,
     };
     let mut may_wait = !wait.is_zero();
     loop {
         let read = replica
-            .read_with_prefetch(from, budget, isolation, None)
+            .replica_reader(None)
+            .read_with_prefetch(from, budget, isolation)
             .await;
         if let Err(OffsetError::Log(error) | OffsetError::Corrupt(error)) = &read {
             broker.log_corrupt(&replica.name().to_string(), error);
@@ -501,7 +501,7 @@ pub(super) async fn await_final_end(
     while runtime.mono() < deadline {
         let may_diverge = replica.with_leader_state(|it| it.may_have_diverged_successor(end));
         // The leader epoch is checked last, so `may_diverge` cannot be from a later one.
-        (replica.watermarks(Some(epoch))).map_err(PeerRejection::unavailable)?;
+        (replica.leader_reader(Some(epoch)).watermarks()).map_err(PeerRejection::unavailable)?;
         if epoch == LeaderEpoch(0) || may_diverge == Some(false) {
             return Ok(end);
         }
@@ -524,8 +524,9 @@ async fn await_committed_end(
     let mut first = None;
     while broker.runtime().mono() < deadline {
         // The fence ensures that the end offset is committed in the epoch in which it was read.
-        let (offsets, epoch) = replica
-            .watermarks(fence)
+        let Watermarks { offsets, epoch } = replica
+            .leader_reader(fence)
+            .watermarks()
             .map_err(PeerRejection::unavailable)?;
         fence = Some(epoch);
         let end = *first.get_or_insert(offsets.end);

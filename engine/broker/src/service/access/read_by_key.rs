@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{Isolation, Partition};
+use highwater_partition::{Isolation, Partition, Watermarks};
 use highwater_runtime::task::{LocalBoxFuture, yield_now};
 use highwater_types::{Knob, Offset, TopicIdPartition};
 
@@ -36,7 +36,7 @@ pub fn read_by_key<'a>(
 ) -> LocalBoxFuture<'a, Option<Records>> {
     Box::pin(async move {
         let replica = broker.catalog().with_key(partition).cloned()?;
-        let (offsets, epoch) = replica.replica_watermarks(None).ok()?;
+        let Watermarks { offsets, epoch } = replica.replica_reader(None).watermarks().ok()?;
         let (from, limit) = (range.start, range.end.min(offsets.last_stable));
         if from >= limit {
             return None;
@@ -72,7 +72,7 @@ pub fn read_by_key<'a>(
             }
         };
         // In a new leader epoch, the log may have been truncated since the files were checked.
-        replica.replica_watermarks(Some(epoch)).ok()?;
+        replica.replica_reader(Some(epoch)).watermarks().ok()?;
         (end > from).then(|| Records::from_frames(reader.frames.into(), from..end))
     })
 }
@@ -84,7 +84,7 @@ async fn plan_tiered(
     from: Offset,
     filter: &Arc<dyn KeyFilter>,
 ) -> Option<ReadPlan> {
-    replica.check_epoch(None).ok()?;
+    replica.leader_reader(None).check_epoch().ok()?;
     let tier = broker
         .tiers
         .begin_read(replica, None)

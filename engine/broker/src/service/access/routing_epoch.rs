@@ -91,7 +91,9 @@ fn leading_replica(
     let replica = replica.ok_or_else(|| PeerRejection::unavailable(NO_REPLICA))?;
     let state = broker.metadata().state();
     let known = state.partition_by_id(key).map(|it| it.leader_epoch);
-    let watermarks = replica.watermarks(known.filter(|_| !broker.is_alone()));
-    let (_, leader_epoch) = watermarks.map_err(PeerRejection::unavailable)?;
+    let watermarks = replica
+        .leader_reader(known.filter(|_| !broker.is_alone()))
+        .watermarks();
+    let leader_epoch = watermarks.map_err(PeerRejection::unavailable)?.epoch;
     Ok((replica, leader_epoch))
 }

@@ -74,13 +74,15 @@ pub(crate) async fn handle_next_sequence(
     let Some(replica) = broker.catalog().with_key(key).cloned() else {
         return Err(PeerRejection::unavailable(NO_REPLICA));
     };
-    let epoch = match replica.watermarks(None) {
-        Ok((_, epoch)) => epoch,
+    let epoch = match replica.leader_reader(None).watermarks() {
+        Ok(watermarks) => watermarks.epoch,
         Err(error) => return Err(PeerRejection::unavailable(error)),
     };
     let next = committed_sequence(broker, (&replica, epoch), producer).await?;
     // A deposed leader lacks the batches that its successor has appended.
-    if broker.confirm_leadership(key).await && replica.watermarks(Some(epoch)).is_ok() {
+    if broker.confirm_leadership(key).await
+        && replica.leader_reader(Some(epoch)).watermarks().is_ok()
+    {
         Ok(next)
     } else {
         Err(PeerRejection::unavailable(

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use highwater_broker::{Broker, Tiers};
 use highwater_metadata::acl::Operation;
-use highwater_partition::{Isolation, OffsetError, Partition};
+use highwater_partition::{Isolation, OffsetError, Partition, Watermarks};
 use highwater_protocol_kafka::message::messages::list_offsets_request::ListOffsetsPartition;
 use highwater_protocol_kafka::message::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
@@ -156,7 +156,10 @@ async fn look_up(
     );
     if scans(requested) {
         let timestamp = Some(requested.timestamp).filter(|it| *it >= 0);
-        partition.prefetch_time(timestamp).await;
+        partition
+            .replica_reader(None)
+            .prefetch_time(timestamp)
+            .await;
     }
     let found = find(tiers, context, partition, requested, isolation, any_replica).await;
     // Another broker may be the leader by now and have newer records, which the client would skip.
@@ -208,18 +211,19 @@ async fn find(
     if asked.timestamp < 0 && special_since(asked.timestamp).is_none_or(|since| version < since) {
         return error_response(index, ResponseError::UnsupportedVersion);
     }
-    let watermarks = if any_replica {
-        partition.replica_watermarks(fence)
+    let reader = if any_replica {
+        partition.replica_reader(fence)
     } else {
-        partition.watermarks(fence)
+        partition.leader_reader(fence)
     };
-    let (offsets, epoch) = match watermarks {
+    let Watermarks { offsets, epoch } = match reader.watermarks() {
         Ok(found) => found,
         // The log start offset is known; only the high watermark is not established yet (KIP-207).
         Err(OffsetError::HighWatermarkUnknown(offsets))
             if matches!(asked.timestamp, EARLIEST | EARLIEST_LOCAL) =>
         {
-            (offsets, partition.epoch())
+            let epoch = partition.epoch();
+            Watermarks { offsets, epoch }
         }
         // Older clients do not know OFFSET_NOT_AVAILABLE.
         Err(OffsetError::HighWatermarkUnknown(_)) if version < 5 => {
@@ -241,8 +245,8 @@ async fn find(
                 None => answer(-1, -1, None),
             };
         }
-        MAX_TIMESTAMP => partition.find_max_time(isolation, fence, any_replica),
-        timestamp => partition.find_time(timestamp, isolation, fence, any_replica),
+        MAX_TIMESTAMP => reader.find_max_time(isolation),
+        timestamp => reader.find_time(timestamp, isolation),
     };
     let timestamp = Some(asked.timestamp).filter(|it| *it >= 0);
     match async {
@@ -307,7 +311,7 @@ fn epoch_end(
 ) -> EpochEndOffset {
     let response = EpochEndOffset::default().with_partition(asked.partition);
     let fence = LeaderEpoch::from_wire(asked.current_leader_epoch);
-    if let Err(error) = partition.check_epoch(fence) {
+    if let Err(error) = partition.leader_reader(fence).check_epoch() {
         return response.with_error_code(error.code());
     }
     let Some(epoch) = LeaderEpoch::from_wire(asked.leader_epoch) else {

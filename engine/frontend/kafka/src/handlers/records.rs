@@ -145,7 +145,11 @@ async fn await_retention_limit(
     if access::retention_limit(broker, partition) == Offset::MAX {
         return Ok(to);
     }
-    let (offsets, _) = partition.watermarks(None).map_err(|error| error.wire())?;
+    let offsets = partition
+        .leader_reader(None)
+        .watermarks()
+        .map_err(|error| error.wire())?
+        .offsets;
     let to = to.unwrap_or(offsets.high_watermark);
     if to > offsets.high_watermark {
         return Err(ResponseError::OffsetOutOfRange);

@@ -156,7 +156,7 @@ impl Persister {
     async fn first_start(&self, reset: ShareOffsetReset) -> Result<Offset, OffsetError> {
         let (partition, tiers) = (self.partition()?, self.frontend.broker.tiers());
         let fence = Some(self.cached.epoch);
-        let (offsets, _) = partition.watermarks(fence)?;
+        let offsets = partition.leader_reader(fence).watermarks()?.offsets;
         let time = match reset {
             ShareOffsetReset::Earliest => {
                 return Ok(tiers.log_start(self.cached.key, offsets.start));
@@ -166,8 +166,13 @@ impl Persister {
                 self.runtime().wall_ms().saturating_sub_unsigned(ms).max(0)
             }
         };
-        partition.prefetch_time(Some(time)).await;
-        let local = partition.find_time(time, Isolation::ReadUncommitted, fence, false)?;
+        partition
+            .replica_reader(None)
+            .prefetch_time(Some(time))
+            .await;
+        let local = partition
+            .leader_reader(fence)
+            .find_time(time, Isolation::ReadUncommitted)?;
         let found = tiers
             .find_time(&partition, Some(time), local, Some(self.charge.principal()))
             .await?;

@@ -339,7 +339,12 @@ impl RetainedCopier {
     /// Replays the log of the earlier leaders. Returns `None` if that is not possible yet.
     async fn load(&self) -> Option<()> {
         if !self.state.lock().is_loaded {
-            let (offsets, _) = self.replica.watermarks(Some(self.epoch)).ok()?;
+            let offsets = self
+                .replica
+                .leader_reader(Some(self.epoch))
+                .watermarks()
+                .ok()?
+                .offsets;
             let pause = self.replica.pause_cleaning();
             self.state.lock().pause = Some(pause);
             self.scan(offsets.end).await?;
@@ -381,7 +386,8 @@ impl RetainedCopier {
         }
         let count: u32 = batches.iter().map(|it| it.facts().record_count).sum();
         let now_ms = self.broker.runtime().wall_ms();
-        let (base, ack) = self.replica.append_all(&mut batches, now_ms).ok()?;
+        let appended = self.replica.append_all(&mut batches, now_ms).ok()?;
+        let (base, ack) = (appended.base_offset, appended.ack);
         drop((batches, permit));
         if let Ack::Wait(ack) = ack {
             ack.await.ok()?.ok()?;

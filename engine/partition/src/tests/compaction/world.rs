@@ -251,7 +251,7 @@ impl World {
             read()
         });
         // A follower that has caught up would hold back the high watermark.
-        leader.forget_replica(broker(at));
+        leader.remove_follower(broker(at));
         let has_response = response.is_some();
         if let Some(response) = response {
             self.at(at)
@@ -286,9 +286,16 @@ impl World {
     /// Replaces segment `no` of replica `at` with the batches of replica `source`, if possible.
     pub(super) fn repair(&self, at: usize, no: SegmentNo, source: usize) -> bool {
         let partition = self.at(at);
-        let (_, end) = partition.sealed_range(no).expect("it is sealed");
+        let end = partition
+            .segment(no)
+            .sealed_range()
+            .expect("it is sealed")
+            .end;
         let resolve_below = partition.with_log(|log| log.pending_compaction().end());
-        let mut writer = partition.begin_compacted_repair(no).expect("it is sealed");
+        let mut writer = partition
+            .segment(no)
+            .begin_compacted_repair()
+            .expect("it is sealed");
         let mut sources = Vec::new();
         while writer.next() < end {
             let read = self
@@ -303,7 +310,10 @@ impl World {
         }
         let is_repaired = self.replicas[at].rt.block_on(async {
             let new = writer.finish().await.expect("space");
-            partition.finish_compacted_repair(new, &sources).await
+            partition
+                .segment(no)
+                .finish_compacted_repair(new, &sources)
+                .await
         });
         self.settle();
         is_repaired.expect("no I/O error")

@@ -39,7 +39,7 @@ impl<S: Service> Shard<S> {
             let mut batches = batches(records, producer, batch_bytes, now_ms);
             state.stored_len += batches.iter().map(|it| it.bytes().len()).sum::<usize>();
             let appended = partition.append_all(&mut batches, now_ms);
-            appended.map(|(_, ack)| ack)
+            appended.map(|appended| appended.ack)
         };
         let appended = match append {
             Append::Records(records) => append_all(records, None, BATCH_BYTES),

@@ -84,7 +84,7 @@ impl<S: Service> Shard<S> {
             LoadError::Corrupt(_)
             | LoadError::Log(OffsetError::Log(
                 ReadError::Corrupt { .. } | ReadError::Missing { .. },
-            )) => !self.partition.has_other_replicas(),
+            )) => !self.partition.membership().has_other_replicas,
             LoadError::Log(_) => false,
         }
     }
@@ -133,10 +133,13 @@ impl<S: Service> Shard<S> {
                 max_bytes: READ_BYTES.get(),
                 at_least_one: true,
                 encoded: None,
-                any_replica: false,
                 stall: false,
             };
-            let read = partition.read_with_prefetch(from, budget, Isolation::ReadUncommitted, None);
+            let read = partition.leader_reader(None).read_with_prefetch(
+                from,
+                budget,
+                Isolation::ReadUncommitted,
+            );
             let backoff = match read.await {
                 Ok(Readable::Stored { bytes, seed, .. }) if !bytes.is_empty() => {
                     let applied = apply::<S::Machine>(&mut loader, &live, &bytes, seed);

@@ -334,7 +334,9 @@ impl FetchTarget {
     /// so that the client reports the loss instead of retrying forever.
     fn corruption_error(&self) -> ResponseError {
         match &self.partition {
-            Ok(partition) if partition.has_other_replicas() => ResponseError::KafkaStorageError,
+            Ok(partition) if partition.membership().has_other_replicas => {
+                ResponseError::KafkaStorageError
+            }
             _ => ResponseError::CorruptMessage,
         }
     }

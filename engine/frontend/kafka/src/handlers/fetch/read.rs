@@ -133,7 +133,9 @@ impl Fetch<'_> {
         for (planned, found) in self.plan.iter().zip(found) {
             let is_empty = found.error.is_none() && found.len == 0;
             let partition = planned.partition.as_ref();
-            if is_empty && partition.is_ok_and(|partition| partition.has_other_isr_members()) {
+            if is_empty
+                && partition.is_ok_and(|partition| partition.membership().has_other_isr_members)
+            {
                 self.broker.runtime().mark("fetch.redirected");
                 *found = ReadResult::failed(ResponseError::NotLeaderOrFollower);
             }
@@ -222,7 +224,9 @@ impl Fetch<'_> {
             let fence = LeaderEpoch::from_wire(params.current_epoch);
             if let Ok(partition) = &planned.partition
                 && let Some(from) = Offset::from_wire(params.fetch_offset)
-                && let Some(load) = partition.prefetch_for(from, self.budget(max_bytes), fence)
+                && let Some(load) = partition
+                    .replica_reader(fence)
+                    .prefetch_for(from, self.budget(max_bytes))
             {
                 loads.insert(at, load);
                 left -= max_bytes;
@@ -239,7 +243,6 @@ impl Fetch<'_> {
                 min_bytes: self.bytes_min,
                 allows_zstd: self.version >= ZSTD_SINCE,
             }),
-            any_replica: self.version >= ANY_REPLICA_SINCE,
             stall: false,
         }
     }
@@ -301,7 +304,12 @@ impl Fetch<'_> {
             Ok(tier) => self.read_tiered(planned, &tier, from, budget, tiered_len),
             Err(error) => self.read_failed(planned, error),
         };
-        match partition.read_unverified(from, budget, self.isolation, fence) {
+        let reader = if self.version >= ANY_REPLICA_SINCE {
+            partition.replica_reader(fence)
+        } else {
+            partition.leader_reader(fence)
+        };
+        match reader.read_unverified(from, budget, self.isolation) {
             Ok(Lookup::Cold { fetching, offsets }) => ReadResult {
                 fetching: Some(fetching),
                 // An estimate of the bytes this partition will return.
@@ -315,7 +323,7 @@ impl Fetch<'_> {
                         stall: true,
                         ..budget
                     };
-                    match partition.read(from, budget, self.isolation, fence) {
+                    match reader.read(from, budget, self.isolation) {
                         Err(error) => failed(error),
                         Ok(_) => {
                             self.broker.log_corrupt(&planned.label(), &corrupt);

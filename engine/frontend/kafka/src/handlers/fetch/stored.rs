@@ -199,12 +199,21 @@ impl Remainder {
         buffers: &BufferPool,
         counters: &CoreCounters,
     ) -> Bytes {
-        let loaded = match self.partition.prefetch(self.next, window.stored_len, None) {
+        let loaded = match self
+            .partition
+            .replica_reader(None)
+            .prefetch(self.next, window.stored_len)
+        {
             Some(fetching) => fetching.await.is_ok(),
             None => true,
         };
         let mut out = buffers.take(window.stored_len + HEADER_BYTES);
-        if loaded && let Some(stored) = self.partition.continue_read(self.next, window.stored_len) {
+        if loaded
+            && let Some(stored) = self
+                .partition
+                .replica_reader(None)
+                .continue_read(self.next, window.stored_len)
+        {
             for batch in batches(&stored, self.seed).map_while(Result::ok) {
                 let (head, start) = (&batch.head, out.len());
                 let is_served = head.base_offset() == self.next

@@ -116,6 +116,11 @@ impl Consumer {
             && epochs == [self.cursors[&topic_partition].epoch; 2];
         let offset =
             Offset::from_wire(offset).filter(|offset| *offset >= partition.offsets().start);
-        Some(partition.epoch_at(offset.filter(|_| leads)?)?.wire())
+        let offset = offset.filter(|_| leads)?;
+        Some(
+            partition
+                .with_log(|log| log.epochs().epoch_at(offset))?
+                .wire(),
+        )
     }
 }
