@@ -5,7 +5,9 @@
 //! summed from the monotonic clock, so that neither old record timestamps nor a step of the wall
 //! clock expire a producer.
 
+mod entry;
 mod page;
+mod rejection;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -17,6 +19,8 @@ use std::ops::RangeBounds;
 use highwater_record::{BatchFacts, BatchHead, BatchKind, Producer};
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
+pub use entry::{BatchEntry, ProducerEntry};
+pub use rejection::{ProducerRejection, RejectedBatch};
 pub(crate) use snapshot::{Snapshot, check_version, decode, encode};
 pub use transactions::AbortedTransaction;
 pub(crate) use transactions::{AbortIndex, Transactions};
@@ -28,105 +32,6 @@ const NO_EPOCH: ProducerEpoch = ProducerEpoch(-1);
 const REJECTED_MAX: usize = 10_000;
 /// A rejection is tracked at least this long, which is longer than any batch stays in flight.
 const REJECTED_EXPIRY_MS_MIN: u64 = 3_600_000;
-
-/// The metadata of one of a producer's recent batches. Kafka: `BatchMetadata`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct BatchEntry {
-    /// Sequence number of its first record.
-    pub first_sequence: i32,
-    /// Sequence number of its last record.
-    pub last_sequence: i32,
-    /// The offset of its first record.
-    pub base_offset: Offset,
-    /// The offset of its last record.
-    pub last_offset: Offset,
-    /// Its largest timestamp.
-    pub timestamp: i64,
-}
-
-/// The state of one producer in one partition. Kafka: `ProducerStateEntry`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProducerEntry {
-    /// The producer's newest epoch.
-    pub epoch: ProducerEpoch,
-    /// A lower bound of the time since the producer's last append. Downtime does not count.
-    idle_ms: u64,
-    /// The monotonic time up to which `idle_ms` is counted; `None` until the next expiry check.
-    counted_at_ms: Option<u64>,
-    /// The largest timestamp of its last batch or marker.
-    pub last_timestamp: i64,
-    /// The coordinator epoch of its last marker; -1 for none.
-    pub coordinator_epoch: i32,
-    batches: [BatchEntry; WINDOW],
-    batch_count: u8,
-}
-
-impl ProducerEntry {
-    fn new(epoch: ProducerEpoch, idle_ms: u64) -> Self {
-        Self {
-            epoch,
-            idle_ms,
-            counted_at_ms: None,
-            last_timestamp: -1,
-            coordinator_epoch: -1,
-            batches: [BatchEntry::default(); WINDOW],
-            batch_count: 0,
-        }
-    }
-
-    /// The last batches of the current epoch, oldest first; at most five.
-    #[must_use]
-    pub fn batches(&self) -> &[BatchEntry] {
-        &self.batches[..usize::from(self.batch_count)]
-    }
-
-    fn push_batch(&mut self, batch: BatchEntry) {
-        if usize::from(self.batch_count) == WINDOW {
-            self.batches.rotate_left(1);
-            self.batch_count -= 1;
-        }
-        self.batches[usize::from(self.batch_count)] = batch;
-        self.batch_count += 1;
-    }
-}
-
-/// A batch is inconsistent with its producer's earlier batches. Nothing was appended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProducerRejection {
-    /// A sequence gap, or a duplicate older than the last five batches. The client must stop or
-    /// reset.
-    #[error("producer {} sent sequence {got}, expected {expected}", .producer.0)]
-    OutOfOrder {
-        /// The producer.
-        producer: ProducerId,
-        /// The expected sequence number.
-        expected: i32,
-        /// The batch's first sequence number.
-        got: i32,
-    },
-    /// The producer is fenced: a newer producer epoch has appended.
-    #[error("producer {} sent epoch {}, current is {}", .producer.0, .got.0, .current.0)]
-    OldEpoch {
-        /// The producer.
-        producer: ProducerId,
-        /// The newest epoch.
-        current: ProducerEpoch,
-        /// The batch's epoch.
-        got: ProducerEpoch,
-    },
-    /// A newer transaction coordinator has written a marker for the producer. The sender must stop.
-    #[error("coordinator epoch {got} is older than {current}")]
-    OldCoordinator {
-        /// The coordinator epoch of the producer's last marker.
-        current: i32,
-        /// The marker's coordinator epoch.
-        got: i32,
-    },
-    /// The batch is not transactional, but its producer has an open transaction and must end it
-    /// first.
-    #[error("producer {} has an open transaction and sent a batch outside of it", .0.0)]
-    OutsideTransaction(ProducerId),
-}
 
 /// The result of validating an acceptable batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,58 +86,6 @@ struct TrackedRejection {
     batch: RejectedBatch,
     /// The monotonic time of the first expiry check since the producer's last rejection.
     since_ms: Option<u64>,
-}
-
-/// A producer's first rejected batch, which the producer must retry. Later in-flight batches must
-/// not overtake it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RejectedBatch {
-    epoch: ProducerEpoch,
-    first_sequence: i32,
-    /// The number of later batches rejected because of this one since it was last received.
-    blocked_count: u8,
-}
-
-impl RejectedBatch {
-    /// Records the rejection of the batch with the given producer epoch and base sequence.
-    #[must_use]
-    pub fn new(producer: &Producer) -> Self {
-        Self {
-            epoch: producer.epoch,
-            first_sequence: producer.base_sequence,
-            blocked_count: 0,
-        }
-    }
-
-    /// Whether a batch with this epoch and sequence number would overtake the rejected batch.
-    fn blocks_sequence(&self, epoch: ProducerEpoch, sequence: i32) -> bool {
-        self.epoch == epoch && is_after(sequence, self.first_sequence)
-    }
-
-    /// Whether the given batch would overtake the rejected batch.
-    #[must_use]
-    pub fn blocks(&self, producer: &Producer) -> bool {
-        self.blocks_sequence(producer.epoch, producer.base_sequence)
-    }
-
-    /// Whether the rejected batch comes after the given batch.
-    #[must_use]
-    pub fn comes_after(&self, producer: &Producer) -> bool {
-        self.epoch == producer.epoch && is_after(self.first_sequence, producer.base_sequence)
-    }
-
-    /// Records that the given batch was also rejected. Returns false if the first rejected batch is
-    /// no longer expected: more batches arrived without it than a client can have in flight
-    /// (KIP-98), so it was appended elsewhere or abandoned.
-    #[must_use]
-    pub fn record_rejection(&mut self, producer: &Producer) -> bool {
-        if !self.blocks(producer) {
-            *self = Self::new(producer);
-            return true;
-        }
-        self.blocked_count += 1;
-        usize::from(self.blocked_count) < WINDOW
-    }
 }
 
 impl Default for ProducerState {
@@ -638,10 +491,4 @@ pub(crate) fn incoming(facts: &BatchFacts) -> Option<SequencedBatch> {
 /// The sequence number after `last`, wrapping as Kafka does (KIP-98).
 fn next_sequence(last: i32) -> i32 {
     last.checked_add(1).unwrap_or(0)
-}
-
-/// Whether `sequence` comes after `first`, modulo 2^31.
-fn is_after(sequence: i32, first: i32) -> bool {
-    let distance = sequence.wrapping_sub(first) & i32::MAX;
-    sequence >= 0 && distance > 0 && distance < 1 << 30
 }

@@ -1,8 +1,9 @@
 //! Tests of the data directory: identity, rejected directories, and state after a crash.
 
 use highwater_sim_runtime::{Tear, TestRuntime};
-use highwater_types::{LeaderEpoch, Offset, SegmentNo};
+use highwater_types::{LeaderEpoch, Offset, SegmentNo, TopicPartition};
 
+use super::partitions::parse_dir_name;
 use super::*;
 
 fn options() -> DataDirOptions {

@@ -95,7 +95,9 @@ fn a_producer_that_never_wrote_starts_at_0_unless_it_may_be_forgotten() {
 
 #[test]
 fn exactly_the_last_five_batches_are_duplicates() {
-    let batches: Vec<_> = (0..7).map(|i| (0, i * 2, i as u64 * 2, 2)).collect();
+    let batches: Vec<_> = (0..7)
+        .map(|index| (0, index * 2, index as u64 * 2, 2))
+        .collect();
     let table = table_of(&batches);
     for i in 2..7 {
         let again = head(7, 0, i * 2, 99, 2);
@@ -244,7 +246,7 @@ fn idle_time_continues_after_a_restart() {
 
 #[test]
 fn a_snapshot_round_trips_and_detects_all_corruption() {
-    let batches: Vec<_> = (0..6).map(|i| (4, i, i as u64, 1)).collect();
+    let batches: Vec<_> = (0..6).map(|index| (4, index, index as u64, 1)).collect();
     let mut table = table_of(&batches);
     table.appended(&head(9, -1, -1, 6, 1));
     let bytes = encode(&table, Offset(7), 0xfeed);
