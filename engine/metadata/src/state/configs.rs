@@ -57,6 +57,30 @@ impl ConfigOp {
     }
 }
 
+/// What a set of overrides belongs to, as far as that affects their validation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ConfigOwner {
+    InternalTopic,
+    /// Any other topic, a group, a broker or the cluster.
+    Other,
+}
+
+impl ConfigOwner {
+    pub(super) fn of_topic(is_internal: bool) -> Self {
+        if is_internal {
+            Self::InternalTopic
+        } else {
+            Self::Other
+        }
+    }
+
+    /// Whether the override of `key` must not be deleted. Internal topics store committed offsets
+    /// that may be old but still current, so they must keep their `compact` policy.
+    fn protects(self, key: &str) -> bool {
+        self == Self::InternalTopic && key == "cleanup.policy"
+    }
+}
+
 impl MetadataState {
     /// The record that changes settings of the topic `name`.
     ///
@@ -74,7 +98,7 @@ impl MetadataState {
             &topic.configs,
             ops,
             limits.at_level(self.level),
-            topic.internal,
+            ConfigOwner::of_topic(topic.internal),
         )?;
         topic_configured(topic, changes, default_durability)
     }
@@ -99,9 +123,13 @@ impl MetadataState {
             &topic.configs,
             &ops,
             limits.at_level(self.level),
-            topic.internal,
+            ConfigOwner::of_topic(topic.internal),
         )?;
-        let changes = with_the_rest_deleted(&topic.configs, changes, topic.internal);
+        let changes = with_others_deleted(
+            &topic.configs,
+            changes,
+            ConfigOwner::of_topic(topic.internal),
+        );
         topic_configured(topic, changes, default_durability)
     }
 
@@ -137,7 +165,7 @@ impl MetadataState {
             .map(|(key, value)| ConfigOp::set(key, value.as_deref()))
             .collect();
         let changes = checked_broker_changes(present, &ops, statics.limits().at_level(self.level))?;
-        let changes = with_the_rest_deleted(present, changes, false);
+        let changes = with_others_deleted(present, changes, ConfigOwner::Other);
         self.check_conflicts(broker, &changes, statics)?;
         Ok(MetadataRecord::BrokerConfigured { broker, changes })
     }
@@ -151,7 +179,11 @@ impl MetadataState {
     /// reused.
     #[must_use]
     pub fn unregister_broker(&self, broker: BrokerId) -> Vec<MetadataRecord> {
-        let changes = with_the_rest_deleted(&self.dynamic_configs(Some(broker)), Vec::new(), false);
+        let changes = with_others_deleted(
+            &self.dynamic_configs(Some(broker)),
+            Vec::new(),
+            ConfigOwner::Other,
+        );
         let configured = (!changes.is_empty()).then_some(MetadataRecord::BrokerConfigured {
             broker: Some(broker),
             changes,
@@ -185,8 +217,8 @@ impl MetadataState {
         let brokers = broker
             .into_iter()
             .chain(after.broker_configs.keys().copied());
-        let first = brokers.chain([BrokerId(1)]).collect::<BTreeSet<_>>();
-        match first
+        let affected = brokers.chain([BrokerId(1)]).collect::<BTreeSet<_>>();
+        match affected
             .into_iter()
             .find_map(|broker| after.layers(broker, statics).find_conflict())
         {
@@ -201,12 +233,12 @@ pub(super) fn checked_changes(
     present: &Configs,
     ops: &[ConfigOp],
     limits: SettingsLimits,
-    internal: bool,
+    owner: ConfigOwner,
 ) -> Result<Vec<ConfigChange>, AlterConfigError> {
-    each_once(
+    changes_of_ops(
         ops,
         |name| topic_key(name).map_err(Into::into),
-        |key, op| changed(key, op, present, limits, internal),
+        |key, op| value_after(key, op, present, limits, owner),
     )
 }
 
@@ -259,20 +291,20 @@ fn checked_broker_changes(
     ops: &[ConfigOp],
     limits: SettingsLimits,
 ) -> Result<Vec<ConfigChange>, AlterConfigError> {
-    each_once(
+    changes_of_ops(
         ops,
         |name| broker_key(name).map_err(Into::into),
         |key, op| {
             if key.update == Update::AtStart {
                 return Err(AlterConfigError::AtStart { key: key.name });
             }
-            changed(key, op, present, limits, false)
+            value_after(key, op, present, limits, ConfigOwner::Other)
         },
     )
 }
 
 /// Converts each operation to a change. Rejects a key that appears twice, under any alias.
-pub(super) fn each_once(
+pub(super) fn changes_of_ops(
     ops: &[ConfigOp],
     find: impl Fn(&str) -> Result<&'static Key, AlterConfigError>,
     change: impl Fn(&'static Key, &ConfigOp) -> Result<Option<String>, AlterConfigError>,
@@ -303,17 +335,17 @@ pub(super) fn each_once(
 }
 
 /// The key's value after `op`; `None` when it has none.
-pub(super) fn changed(
+pub(super) fn value_after(
     key: &'static Key,
     op: &ConfigOp,
     present: &Configs,
     limits: SettingsLimits,
-    internal: bool,
+    owner: ConfigOwner,
 ) -> Result<Option<String>, AlterConfigError> {
     let given = op.value.as_deref().unwrap_or_default();
-    let is_kept = internal && is_policy(key.name);
+    let is_protected = owner.protects(key.name);
     let value = match op.kind {
-        ConfigOpKind::Delete if is_kept => return Ok(present.get(key.name).cloned()),
+        ConfigOpKind::Delete if is_protected => return Ok(present.get(key.name).cloned()),
         ConfigOpKind::Delete => return Ok(None),
         ConfigOpKind::Set => key.check(given, limits)?,
         ConfigOpKind::Append | ConfigOpKind::Subtract if !key.kind.is_list() => {
@@ -325,14 +357,14 @@ pub(super) fn changed(
             return Err(AlterConfigError::NotList { op, key: key.name });
         }
         ConfigOpKind::Append | ConfigOpKind::Subtract => {
-            let now = present
+            let current = present
                 .get(key.name)
                 .map(String::as_str)
                 .or(key.default)
                 .unwrap_or_default();
             let checked = key.check(given, limits)?;
             let appends = op.kind == ConfigOpKind::Append;
-            key.check(&combined(now, &checked, appends), limits)?
+            key.check(&combined(current, &checked, appends), limits)?
         }
     };
     if value.len() > VALUE_BYTES_MAX {
@@ -344,7 +376,7 @@ pub(super) fn changed(
             },
         }));
     }
-    if is_kept && value.split(',').any(|word| word == "delete") {
+    if is_protected && value.split(',').any(|word| word == "delete") {
         return Err(AlterConfigError::Internal {
             key: key.name,
             value,
@@ -353,15 +385,15 @@ pub(super) fn changed(
     Ok(Some(value))
 }
 
-/// The list `now` with the words of `given` added or removed.
-fn combined(now: &str, given: &str, appends: bool) -> String {
+/// The list `current` with the words of `given` added or removed.
+fn combined(current: &str, given: &str, appends: bool) -> String {
     let given: Vec<&str> = given.split(',').collect();
-    let mut words: Vec<&str> = now.split(',').filter(|word| !word.is_empty()).collect();
+    let mut words: Vec<&str> = current.split(',').filter(|word| !word.is_empty()).collect();
     if appends {
         words.extend(
             given
                 .into_iter()
-                .filter(|word| !now.split(',').any(|had| had == *word)),
+                .filter(|word| !current.split(',').any(|item| item == *word)),
         );
     } else {
         words.retain(|word| !given.contains(word));
@@ -369,26 +401,21 @@ fn combined(now: &str, given: &str, appends: bool) -> String {
     words.join(",")
 }
 
-/// Whether `key` controls record expiry. Internal topics store committed offsets that may be old
-/// but still current, so changing another setting must not remove their `compact` policy.
-fn is_policy(key: &str) -> bool {
-    key == "cleanup.policy"
-}
-
-pub(super) fn with_the_rest_deleted(
+/// Adds to `changes` the deletion of each `present` override that they do not name.
+pub(super) fn with_others_deleted(
     present: &Configs,
     mut changes: Vec<ConfigChange>,
-    internal: bool,
+    owner: ConfigOwner,
 ) -> Vec<ConfigChange> {
-    let gone: Vec<ConfigChange> = present
+    let deletions: Vec<ConfigChange> = present
         .keys()
-        .filter(|key| !(internal && is_policy(key)))
+        .filter(|key| !owner.protects(key))
         .filter(|key| !changes.iter().any(|change| change.key == **key))
         .map(|key| ConfigChange {
             key: key.clone(),
             value: None,
         })
         .collect();
-    changes.extend(gone);
+    changes.extend(deletions);
     changes
 }

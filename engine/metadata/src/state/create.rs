@@ -5,7 +5,7 @@ use std::sync::Arc;
 use highwater_types::{BrokerId, Principal, TopicId};
 
 use super::PartitionState;
-use super::configs::{ConfigOp, checked_changes, overrides_after};
+use super::configs::{ConfigOp, ConfigOwner, checked_changes, overrides_after};
 use super::error::{AssignmentError, CreateTopicError, DeleteTopicError, UnknownTopic};
 use super::names::{check_topic_name, folded};
 use super::placement::Placement;
@@ -195,7 +195,7 @@ impl MetadataState {
             &Configs::new(),
             &ops,
             rules.settings.at_level(self.level),
-            internal,
+            ConfigOwner::of_topic(internal),
         )?;
         let mut configs = overrides_after(Configs::new(), &changes)?;
         for &(key, value) in default_configs_of(&new.name) {

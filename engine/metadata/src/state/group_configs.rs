@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::MetadataState;
 use super::apply::{as_changes, configure};
-use super::configs::{ConfigOp, changed, each_once, with_the_rest_deleted};
+use super::configs::{ConfigOp, ConfigOwner, changes_of_ops, value_after, with_others_deleted};
 use super::error::AlterConfigError;
 use super::record::{ConfigChange, MetadataRecord};
 use crate::ConfigsChange;
@@ -157,16 +157,16 @@ impl MetadataState {
         }
         let present = self.group_configs(group);
         let checked = |ops: &[ConfigOp]| {
-            each_once(
+            changes_of_ops(
                 ops,
                 |name| group_key(name).map_err(Into::into),
                 |key, op| {
-                    changed(
+                    value_after(
                         key,
                         op,
                         present,
                         SettingsLimits::default().at_level(self.level),
-                        false,
+                        ConfigOwner::Other,
                     )
                 },
             )
@@ -177,7 +177,7 @@ impl MetadataState {
                 let set =
                     |(key, value): &(String, Option<String>)| ConfigOp::set(key, value.as_deref());
                 let ops: Vec<ConfigOp> = configs.iter().map(set).collect();
-                with_the_rest_deleted(present, checked(&ops)?, false)
+                with_others_deleted(present, checked(&ops)?, ConfigOwner::Other)
             }
         };
         let mut after = present.clone();
