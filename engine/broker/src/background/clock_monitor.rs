@@ -72,12 +72,14 @@ impl ClockMonitor {
     fn time_before_step(&self, to_ms: i64) -> Option<i64> {
         let stored = self.ctx.data_dir.clock_reading();
         // A crash after a step can leave a reading from before it.
-        let stored = stored.filter(|it| it.last_step_ms == self.last_step_ms());
-        let from_ms = stored.map(|it| it.wall_ms).or(self.last_step_ms())?;
+        let stored = stored.filter(|reading| reading.last_step_ms == self.last_step_ms());
+        let from_ms = stored
+            .map(|reading| reading.wall_ms)
+            .or(self.last_step_ms())?;
         // The clock was behind a time that it had shown, and no longer is: it was probably corrected.
         let has_caught_up = self
             .last_step()
-            .is_some_and(|it| from_ms < it.from_ms && it.from_ms <= to_ms);
+            .is_some_and(|step| from_ms < step.from_ms && step.from_ms <= to_ms);
         (to_ms < from_ms || has_caught_up).then_some(from_ms)
     }
 
@@ -134,7 +136,9 @@ impl ClockMonitor {
         }
         self.store_at = now + STORE_INTERVAL;
         let catalog = ctx.catalog();
-        let ends = catalog.partitions().map(|it| it.offsets().end.0);
+        let ends = catalog
+            .partitions()
+            .map(|partition| partition.offsets().end.0);
         let offsets = Some(ends.fold(0, u64::wrapping_add));
         drop(catalog);
         let reading = ClockReading {

@@ -212,7 +212,9 @@ impl IsrUpdater {
         // A partition that resigned on its own may have lost records with its disk.
         let is_complete = |hosted: &HostedPartition| {
             let here = hosted.online();
-            here.is_some_and(|one| one.is_leader() && one.status() == Status::Online)
+            here.is_some_and(|partition| {
+                partition.is_leader() && partition.status() == Status::Online
+            })
         };
         let mut changes = Vec::new();
         for entry in catalog

@@ -162,7 +162,8 @@ impl BrokerContext {
     /// Replaces that snapshot with the rebalance in the current metadata.
     pub(crate) fn reload_throttled_rebalance(&self) {
         let running = self.metadata.state().running_rebalance().cloned();
-        *self.throttled_rebalance.lock() = running.filter(|it| it.goal.throttle.is_some());
+        *self.throttled_rebalance.lock() =
+            running.filter(|rebalance| rebalance.goal.throttle.is_some());
     }
 
     /// See [`crate::Broker::level`].
@@ -292,7 +293,7 @@ impl BrokerContext {
     pub(crate) fn has_other_eligible_replica(&self, partition: &TopicIdPartition) -> bool {
         let (state, me) = (self.metadata.state(), self.metadata.broker());
         let known = state.partition_by_id(*partition);
-        known.is_some_and(|known| known.isr_and_elr().any(|one| one != me))
+        known.is_some_and(|known| known.isr_and_elr().any(|replica| replica != me))
     }
 
     /// Whether no data was lost since the previous run, including records acknowledged before an

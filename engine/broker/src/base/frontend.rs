@@ -81,23 +81,27 @@ impl Frontends {
         from: Offset,
     ) -> Option<Offset> {
         self.iter()
-            .filter_map(|it| it.next_indexed_offset(partition, from))
+            .filter_map(|frontend| frontend.next_indexed_offset(partition, from))
             .min()
     }
 
     /// The [`Frontend::compacted_topics`] of all front ends.
     pub(crate) fn compacted_topics(&self) -> impl Iterator<Item = &'static str> {
-        self.iter().flat_map(|it| it.compacted_topics()).copied()
+        self.iter()
+            .flat_map(|frontend| frontend.compacted_topics())
+            .copied()
     }
 
     /// Whether [`Frontend::is_event_topic`] holds for any front end.
     pub(crate) fn is_event_topic(&self, name: &str) -> bool {
-        self.iter().any(|it| it.is_event_topic(name))
+        self.iter().any(|frontend| frontend.is_event_topic(name))
     }
 
     /// The lowest [`Frontend::retention_limit`] of all front ends.
     pub(crate) fn retention_limit(&self, partition: TopicIdPartition) -> Offset {
-        let limits = self.iter().map(|it| it.retention_limit(partition));
+        let limits = self
+            .iter()
+            .map(|frontend| frontend.retention_limit(partition));
         limits.min().unwrap_or(Offset::MAX)
     }
 }

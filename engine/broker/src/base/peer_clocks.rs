@@ -92,8 +92,10 @@ impl PeerClocks {
         let (own, now) = (self.runtime.system_wall_ms(), self.runtime.mono());
         let latest_other = {
             let readings = self.readings.lock();
-            let recent = readings.values().filter(|it| now < it.received_at + RECENT);
-            recent.map(|it| it.at(now)).max()
+            let recent = readings
+                .values()
+                .filter(|reading| now < reading.received_at + RECENT);
+            recent.map(|reading| reading.at(now)).max()
         };
         match latest_other {
             Some(other) => self.last_majority_time_ms().unwrap_or(own.max(other)),

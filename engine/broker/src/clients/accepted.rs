@@ -45,12 +45,17 @@ impl Accepted {
         log: &LogLimiter,
     ) -> Option<Self> {
         let presented = handshake(runtime, limit, reader, &listener).await;
-        match presented.and_then(|it| Ok((certificate_user(&listener, it.as_ref())?, it))) {
+        match presented.and_then(|certificate| {
+            Ok((
+                certificate_user(&listener, certificate.as_ref())?,
+                certificate,
+            ))
+        }) {
             Ok((certificate_user, certificate)) => Some(Self {
                 peer,
                 listener,
                 certificate_user,
-                certificate: certificate.map(|it| Arc::new(it.chain)),
+                certificate: certificate.map(|certificate| Arc::new(certificate.chain)),
             }),
             // Health checks connect and disconnect without a handshake.
             Err(NetError::Closed) => None,

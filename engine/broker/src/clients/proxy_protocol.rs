@@ -52,7 +52,7 @@ pub(crate) async fn read_header(reader: &mut Reader) -> Result<Option<SocketAddr
     let mut header = Vec::new();
     loop {
         match ProxyHeader::parse(&header, ParseConfig::default()) {
-            Ok((parsed, _)) => return Ok(parsed.proxied_address().map(|it| it.source)),
+            Ok((parsed, _)) => return Ok(parsed.proxied_address().map(|address| address.source)),
             Err(proxy_header::Error::BufferTooShort) => {}
             Err(_) => return Err(ProxyError::Invalid),
         }

@@ -314,7 +314,10 @@ impl Broker {
         let catalog = self.ctx.catalog();
         Usage {
             connections: self.connection_count(),
-            requests: catalog.partitions().map(|one| one.waiter_count()).sum(),
+            requests: catalog
+                .partitions()
+                .map(|partition| partition.waiter_count())
+                .sum(),
             metadata_waiters: self.ctx.metadata.waiter_count(),
         }
     }
@@ -329,7 +332,9 @@ impl Broker {
         } else {
             &state.broker(broker)?.endpoints
         };
-        let found = endpoints.iter().find(|it| it.listener == listener);
+        let found = endpoints
+            .iter()
+            .find(|endpoint| endpoint.listener == listener);
         plant!("first-listener-advertised" => let found =
             if broker == ctx.metadata.broker() { found } else { endpoints.first() });
         let found = found?;

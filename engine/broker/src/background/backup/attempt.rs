@@ -113,21 +113,28 @@ impl<'a> Attempt<'a> {
             self.confirm_controller().await?;
             let state = ctx.metadata.state();
             // A restore aborts all transactions, so it needs no coordinator state.
-            let topics =
-                Vec::from_iter(state.topics().filter(|it| &*it.name != TRANSACTIONS_TOPIC));
-            self.backups.progress.lock().partitions_total =
-                topics.iter().map(|it| it.partitions.len() as u64).sum();
+            let topics = Vec::from_iter(
+                state
+                    .topics()
+                    .filter(|topic| &*topic.name != TRANSACTIONS_TOPIC),
+            );
+            self.backups.progress.lock().partitions_total = topics
+                .iter()
+                .map(|topic| topic.partitions.len() as u64)
+                .sum();
             // The records of these topics refer to offsets in the others.
             let positions = Vec::from_iter(ctx.frontends.compacted_topics().chain([OFFSETS_TOPIC]));
             let topics = topics
                 .into_iter()
-                .filter(|it| positions.contains(&&*it.name) == has_positions);
-            let mut jobs = Vec::from_iter(topics.flat_map(|it| keys_of(it)).map(|partition| Job {
-                partition,
-                copy: previous.remove(&partition).unwrap_or_default(),
-                cut: Cell::new(None),
-                is_done: false,
-            }));
+                .filter(|topic| positions.contains(&&*topic.name) == has_positions);
+            let mut jobs = Vec::from_iter(topics.flat_map(|topic| keys_of(topic)).map(
+                |partition| Job {
+                    partition,
+                    copy: previous.remove(&partition).unwrap_or_default(),
+                    cut: Cell::new(None),
+                    is_done: false,
+                },
+            ));
             let width = 2 * ctx.settings().remote.uploads_max * state.brokers().count().max(1);
             // Every partition has its pending cut before the first one waits, so all wait for the
             // same transactions.
@@ -135,7 +142,7 @@ impl<'a> Attempt<'a> {
                 let steps = stream::iter(&mut jobs).map(|job| self.copy(job, on_open));
                 steps.buffer_unordered(width).try_collect::<()>().await?;
             }
-            copies.extend(jobs.into_iter().map(|it| (it.partition, it.copy)));
+            copies.extend(jobs.into_iter().map(|job| (job.partition, job.copy)));
         }
         Ok(copies)
     }
@@ -148,10 +155,10 @@ impl<'a> Attempt<'a> {
         let ctx = self.ctx;
         let id = self.running.id;
         let partitions = Vec::from_iter(copies);
-        let topic_count = state.topics().filter(|it| !it.internal).count() as u64;
+        let topic_count = state.topics().filter(|topic| !topic.internal).count() as u64;
         let stored_len = partitions
             .iter()
-            .map(|(_, it)| it.tiered.stored_len() + it.log.stored_len())
+            .map(|(_, copy)| copy.tiered.stored_len() + copy.log.stored_len())
             .sum();
         let contents = BackupContents {
             metadata: ctx
@@ -212,14 +219,16 @@ impl<'a> Attempt<'a> {
         while !*is_done {
             let step = async || {
                 let state = self.ctx.metadata.state();
-                let Some(leader_epoch) = state.partition_by_id(partition).map(|it| it.leader_epoch)
+                let Some(leader_epoch) = state
+                    .partition_by_id(partition)
+                    .map(|state| state.leader_epoch)
                 else {
                     return Ok(None);
                 };
                 let known = cut
                     .get()
                     .filter(|(epoch, _)| *epoch == leader_epoch)
-                    .map(|(_, it)| it);
+                    .map(|(_, known_cut)| known_cut);
                 let request = CopyPartition {
                     backup: self.running.id,
                     partition,
@@ -230,7 +239,7 @@ impl<'a> Attempt<'a> {
                 let step = self
                     .call_leader(request)
                     .await
-                    .inspect(|it| cut.set(Some((leader_epoch, it.cut))));
+                    .inspect(|step| cut.set(Some((leader_epoch, step.cut))));
                 let why = match step {
                     Ok(CopyStep {
                         cut: Cut::Pending(_),
@@ -249,7 +258,7 @@ impl<'a> Attempt<'a> {
             let Some(step) = self
                 .retry(step)
                 .await?
-                .filter(|it| matches!(it.cut, Cut::At(_)))
+                .filter(|step| matches!(step.cut, Cut::At(_)))
             else {
                 break;
             };
@@ -268,7 +277,7 @@ impl<'a> Attempt<'a> {
             ctx.metadata
                 .state()
                 .partition_by_id(key)
-                .filter(|it| it.leader_epoch == epoch)?
+                .filter(|state| state.leader_epoch == epoch)?
                 .leader
         };
         let to = leader().ok_or_else(|| PeerRejection::unavailable("it has no leader"))?;
@@ -296,7 +305,7 @@ impl<'a> Attempt<'a> {
                     progress
                         .lock()
                         .blocked_by
-                        .take_if(|it| Some(&*it) == shown.as_ref());
+                        .take_if(|blocker| Some(&*blocker) == shown.as_ref());
                     return Ok(value);
                 }
                 Err(error) if runtime.mono() >= deadline => {

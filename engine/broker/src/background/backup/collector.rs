@@ -145,7 +145,7 @@ impl Collector {
         for names in names.chunks(CONCURRENT_DELETES) {
             self.store.ensure_owner(store).await?;
             self.ctx.runtime.mark("remote.deleting");
-            try_join_all(names.iter().map(|it| store.delete(ObjectId(key, *it)))).await?;
+            try_join_all(names.iter().map(|name| store.delete(ObjectId(key, *name)))).await?;
             self.store.counters.deleted_objects.add(names.len() as u64);
         }
         Ok(())
@@ -156,7 +156,7 @@ impl Collector {
             .backups()
             .running
             .as_ref()
-            .is_some_and(|it| it.id < self.awaited_backups.end)
+            .is_some_and(|running| running.id < self.awaited_backups.end)
     }
 
     async fn pass(&mut self) -> Result<(), RemoteError> {
@@ -178,7 +178,7 @@ impl Collector {
         let (mut candidates, mut clean, mut count) = (BTreeMap::new(), BTreeMap::new(), 0);
         for key in partitions {
             let roots = roots.remove(&key).unwrap_or_default();
-            let nonces = roots.keys().map(|it| it.nonce);
+            let nonces = roots.keys().map(|object| object.nonce);
             let digest = nonces.fold(state.backups().last_id, u64::wrapping_add);
             if self.clean.get(&key) == Some(&digest)
                 && !roots.is_empty()
@@ -204,11 +204,11 @@ impl Collector {
                 continue;
             }
             clean.extend(names.is_empty().then_some((key, digest)));
-            names.retain(|it| state.is_writer_finished(key, it.writer));
+            names.retain(|name| state.is_writer_finished(key, name.writer));
             self.keep_tier_copies(&state, key, &mut names).await;
             let earlier = self.candidates.remove(&key).unwrap_or_default();
             let (due, mut new): (Vec<_>, _) =
-                names.into_iter().partition(|it| earlier.contains(it));
+                names.into_iter().partition(|name| earlier.contains(name));
             self.delete(&store, key, &due).await?;
             new.truncate(CANDIDATES_MAX - count);
             count += new.len();
@@ -228,19 +228,19 @@ impl Collector {
         names: &mut Vec<ObjectName>,
     ) {
         let is_copy = |name: &ObjectName| matches!(name.writer, ObjectWriter::Tier { .. });
-        let root = state.tier(key).and_then(|it| it.log.root);
+        let root = state.tier(key).and_then(|tier| tier.log.root);
         if self.role == StoreRole::Tier || root.is_none() || !names.iter().any(is_copy) {
             return;
         }
         let mut live = BTreeSet::new();
         let is_known = match self.store.open(StoreRole::Tier) {
             Ok(store) => store
-                .extents(key, root, |it| live.insert(it.object))
+                .extents(key, root, |extent| live.insert(extent.object))
                 .await
                 .is_ok(),
             Err(_) => false,
         };
-        names.retain(|it| !is_copy(it) || is_known && !live.contains(it));
+        names.retain(|name| !is_copy(name) || is_known && !live.contains(name));
     }
 
     /// Deletes the objects that interrupted checks of the store have left behind.
@@ -249,10 +249,10 @@ impl Collector {
             .objects()
             .list(store.key("").trim_end_matches('/'))
             .await?;
-        names.retain(|it| it.starts_with(PROBE_PREFIX));
+        names.retain(|name| name.starts_with(PROBE_PREFIX));
         for name in names
             .iter()
-            .filter(|it| self.probes.binary_search(it).is_ok())
+            .filter(|name| self.probes.binary_search(name).is_ok())
         {
             store.objects().delete(&store.key(name)).await?;
         }
@@ -263,7 +263,7 @@ impl Collector {
     /// The ids of the backups that were running in `state`, or have begun since.
     async fn backups_since(&self, state: &MetadataState) -> Result<Range<u64>, PeerRejection> {
         let before = state.backups();
-        let first = (before.running.as_ref()).map_or(before.last_id + 1, |it| it.id);
+        let first = (before.running.as_ref()).map_or(before.last_id + 1, |running| running.id);
         Ok(first..self.current_state().await?.backups().last_id + 1)
     }
 
@@ -288,10 +288,12 @@ async fn references(
         roots
             .entry(key)
             .or_default()
-            .extend(root.map(|it| (it.object, it)))
+            .extend(root.map(|extent| (extent.object, extent)))
     };
     if !store.is_standalone() {
-        state.tiers().for_each(|(key, it)| add(key, it.log.root));
+        state
+            .tiers()
+            .for_each(|(key, tier)| add(key, tier.log.root));
     }
     for id in store.backup_ids().await? {
         let summary = match store.backup_summary(id).await {
@@ -316,10 +318,10 @@ async fn unreferenced(
 ) -> Result<Vec<ObjectName>, ObjectError> {
     for root in roots.values() {
         store
-            .extents(key, Some(*root), |it| live.insert(it.object))
+            .extents(key, Some(*root), |extent| live.insert(extent.object))
             .await?;
     }
     let mut names = store.names(key).await?;
-    names.retain(|it| !live.contains(it));
+    names.retain(|name| !live.contains(name));
     Ok(names)
 }

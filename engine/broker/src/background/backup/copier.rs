@@ -94,7 +94,10 @@ impl Copier {
             self.resume(&partition, copy, epoch, is_first)?,
         );
         let mut uploaded_len = 0;
-        let has_deleted_chunks = copy.log.oldest.is_some_and(|it| it.end <= copy.log.start);
+        let has_deleted_chunks = copy
+            .log
+            .oldest
+            .is_some_and(|oldest| oldest.end <= copy.log.start);
         let extend = async {
             if !is_complete(&copy, cut) || has_deleted_chunks {
                 return self
@@ -154,8 +157,8 @@ impl Copier {
             .metadata
             .state()
             .tier(partition.key())
-            .map(|it| it.log.clone());
-        copy.tiered = tier.filter(|it| !it.is_empty()).unwrap_or_default();
+            .map(|tier| tier.log.clone());
+        copy.tiered = tier.filter(|log| !log.is_empty()).unwrap_or_default();
         if !copy.tiered.is_empty() && copy.tiered.end < start {
             return Err(
                 PeerRejection::unavailable("its tier does not reach the local log yet").into(),
@@ -210,8 +213,8 @@ impl Copier {
             *copy = LogCopy::default();
             return Ok(0);
         };
-        let chunk = chunk.map(|it| it.finish(editor.new_chunk_id(), &[], runtime.wall_ms()));
-        let len = chunk.as_ref().map_or(0, |it| it.extent.stored_len);
+        let chunk = chunk.map(|chunk| chunk.finish(editor.new_chunk_id(), &[], runtime.wall_ms()));
+        let len = chunk.as_ref().map_or(0, |chunk| chunk.extent.stored_len);
         match chunk {
             Some(chunk) => editor.append(chunk).await?,
             None if from < compaction.end().max(end) => {

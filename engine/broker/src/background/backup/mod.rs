@@ -97,7 +97,10 @@ impl Backups {
                 // Every broker reports wrong static settings, before anything needs the store.
                 let done = match self.store.writable(role).await {
                     Ok(_) if role != self.store.backup_role() => Ok(()),
-                    Ok(store) => self.step(&store).await.map_err(|it| (Activity::Backup, it)),
+                    Ok(store) => self
+                        .step(&store)
+                        .await
+                        .map_err(|error| (Activity::Backup, error)),
                     Err(error) => Err((Activity::Check, error)),
                 };
                 match done {
@@ -144,7 +147,7 @@ impl Backups {
             .listed
             .lock()
             .as_ref()
-            .is_none_or(|it| !it.is_same_client(store))
+            .is_none_or(|listed| !listed.is_same_client(store))
         {
             self.reload_last(store).await?;
         }
@@ -153,17 +156,21 @@ impl Backups {
             .settings()
             .remote
             .backup_interval_ms
-            .is_some_and(|it| is_due(&state(), it, ctx.runtime.wall_ms()))
+            .is_some_and(|interval_ms| is_due(&state(), interval_ms, ctx.runtime.wall_ms()))
         {
             self.begin(store, true, false).await?;
         }
-        if let Some(running) = state().running.as_ref().filter(|it| it.summary.is_none()) {
+        if let Some(running) = state()
+            .running
+            .as_ref()
+            .filter(|running| running.summary.is_none())
+        {
             self.store.ensure_owner(store).await?;
             match Attempt::new(self, running).run().await {
                 Ok(summary) => {
                     _ = self
-                        .change_running(running.id, |it| {
-                            it.running = Some(RunningBackup {
+                        .change_running(running.id, |backups| {
+                            backups.running = Some(RunningBackup {
                                 summary: Some(summary),
                                 ..running.clone()
                             })
@@ -174,7 +181,11 @@ impl Backups {
                 Err(attempt::Stop::Superseded) => {}
             }
         }
-        match state().running.as_ref().and_then(|it| it.summary.as_ref()) {
+        match state()
+            .running
+            .as_ref()
+            .and_then(|running| running.summary.as_ref())
+        {
             Some(summary) => self.publish(summary).await,
             None => Ok(()),
         }
@@ -258,7 +269,9 @@ impl Backups {
             error: error.clone(),
         };
         let was_copying = self
-            .change_running(id, |it| (it.running, it.failure) = (None, Some(failure)))
+            .change_running(id, |backups| {
+                (backups.running, backups.failure) = (None, Some(failure))
+            })
             .await?;
         if let Some(error) = error.filter(|_| was_copying) {
             error!(runtime, "backup {id} failed: {error}");
@@ -273,7 +286,7 @@ impl Backups {
         // The previous controller may have had another store in its settings file.
         if !store.names(CONTENTS_DIR).await?.contains(&summary.contents) {
             let repeated = ctx.metadata.change_backups(|state| {
-                if let Some(running) = state.running.as_mut().filter(|it| it.id == id) {
+                if let Some(running) = state.running.as_mut().filter(|running| running.id == id) {
                     running.summary = None;
                 }
             });
@@ -286,7 +299,7 @@ impl Backups {
         ctx.runtime.mark("backup.publishing");
         store.write_backup_summary(summary).await?;
         let completed = ctx.metadata.change_backups(|state| {
-            if state.running.take_if(|it| it.id == id).is_some() {
+            if state.running.take_if(|running| running.id == id).is_some() {
                 (state.last, state.failure) = (Some(summary.clone()), None);
             }
         });
@@ -303,11 +316,11 @@ impl Backups {
             .await?
             .into_iter()
             .rev()
-            .filter_map(|(_, it)| it.ok());
+            .filter_map(|(_, summary)| summary.ok());
         for old in all
-            .filter(|it| it.is_scheduled && it.id <= id)
+            .filter(|summary| summary.is_scheduled && summary.id <= id)
             .skip(ctx.settings().remote.backups_kept)
-            .filter(|it| *self.verifier.scheduled.lock() != Some(it.id))
+            .filter(|summary| *self.verifier.scheduled.lock() != Some(summary.id))
         {
             let Some(store) = catalog.store_of(old.id) else {
                 continue;
@@ -328,14 +341,14 @@ fn newest_of(listed: Vec<ListedBackup>) -> Option<BackupSummary> {
     listed
         .into_iter()
         .rev()
-        .find_map(|(id, it)| it.ok().filter(|_| id < FIRST_SALVAGE_ID))
+        .find_map(|(id, summary)| summary.ok().filter(|_| id < FIRST_SALVAGE_ID))
 }
 
 fn is_copying(state: &BackupState, id: u64) -> bool {
     state
         .running
         .as_ref()
-        .is_some_and(|it| it.id == id && it.summary.is_none())
+        .is_some_and(|running| running.id == id && running.summary.is_none())
 }
 
 /// A time far in the future counts as past, so that a wrong clock does not suspend the schedule.
@@ -349,9 +362,9 @@ fn is_due(state: &BackupState, interval_ms: i64, now_ms: i64) -> bool {
         && state
             .last
             .as_ref()
-            .is_none_or(|it| has_passed(it.started_ms, interval_ms))
+            .is_none_or(|last| has_passed(last.started_ms, interval_ms))
         && state
             .failure
             .as_ref()
-            .is_none_or(|it| has_passed(it.at_ms, interval_ms.min(SCHEDULE_RETRY_MS)))
+            .is_none_or(|failure| has_passed(failure.at_ms, interval_ms.min(SCHEDULE_RETRY_MS)))
 }

@@ -113,14 +113,14 @@ impl<'a> ReferenceCheck<'a> {
                 })
                 .buffer_unordered(self.downloads_max);
             while let Some((extent, listed)) = checks.try_next().await? {
-                if listed.is_none() && extent.end > last.map_or(log.start, |it| it.end) {
+                if listed.is_none() && extent.end > last.map_or(log.start, |extent| extent.end) {
                     last = Some(extent);
                 }
                 pending.extend(
                     listed
                         .into_iter()
                         .flatten()
-                        .filter(|it| self.needs_read(listing, it)),
+                        .filter(|child| self.needs_read(listing, child)),
                 );
             }
         }

@@ -29,7 +29,9 @@ impl Backups {
         });
         handlers.add(self, async |this, _, VerifyBackup { id, cursor }| {
             this.verify(id, cursor).await.map_err(|error| match &error {
-                RemoteError::Store(it) if matches!(it.kind, ObjectErrorKind::Unavailable(_)) => {
+                RemoteError::Store(cause)
+                    if matches!(cause.kind, ObjectErrorKind::Unavailable(_)) =>
+                {
                     PeerRejection::unavailable(error)
                 }
                 _ => error.into(),
@@ -89,7 +91,7 @@ impl Backups {
                 .settings()
                 .remote
                 .backup_store()
-                .map(|it| it.url.clone()),
+                .map(|config| config.url.clone()),
             state,
             progress: self.progress.lock().clone(),
         }
@@ -105,7 +107,7 @@ impl Backups {
             .backups()
             .running
             .as_ref()
-            .is_some_and(|it| it.id == id)
+            .is_some_and(|running| running.id == id)
         {
             return Err(PeerRejection::unavailable("the backup is about to complete").into());
         }
@@ -114,15 +116,15 @@ impl Backups {
         let found = catalog.store_of(id);
         self.store.check_owner(found.unwrap_or(&store)).await?;
         let mut others = store.backups().await?;
-        others.retain(|it| it.0 != id);
+        others.retain(|other| other.0 != id);
         // First, so that the age of the last backup is never that of a deleted one.
         let changed = metadata.change_backups(|state| {
-            if state.last.as_ref().is_some_and(|it| it.id == id) {
+            if state.last.as_ref().is_some_and(|last| last.id == id) {
                 state.last = super::newest_of(others);
             }
             state
                 .failure
-                .take_if(|it| it.id == id && it.error.is_some())
+                .take_if(|failure| failure.id == id && failure.error.is_some())
                 .is_some()
         });
         let had_failed = changed.await.map_err(commit_rejection)?;

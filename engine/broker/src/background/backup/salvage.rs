@@ -32,7 +32,7 @@ pub(super) async fn salvage_tiers(
     for key in store.partitions().await? {
         if state.topic_by_id(key.topic).is_some() || !state.released_tiers().contains(&key.topic) {
             let tier = state.tier(key).cloned().unwrap_or_default();
-            newer.extend(newer_root(store, key, &tier).await?.map(|it| (key, it)));
+            newer.extend(newer_root(store, key, &tier).await?.map(|root| (key, root)));
         }
     }
     let lost = Vec::from_iter(
@@ -78,12 +78,12 @@ async fn newer_root(
     tier: &Tier,
 ) -> Result<Option<Extent>, ObjectError> {
     let mut names = store.names(key).await?;
-    names.retain(|it| it.kind == ObjectKind::Manifest && is_ahead(it, tier));
+    names.retain(|name| name.kind == ObjectKind::Manifest && is_ahead(name, tier));
     names.sort_by_key(version_of);
     // A version may have got no further than a page, which ends before the root of the previous one.
     let mut found = Vec::new();
     for (at, version) in names
-        .chunk_by(|one, next| version_of(one) == version_of(next))
+        .chunk_by(|first, next| version_of(first) == version_of(next))
         .rev()
         .enumerate()
     {
@@ -104,14 +104,14 @@ async fn newer_root(
     }
     Ok(found
         .into_iter()
-        .max_by_key(|it| (it.end, version_of(&it.object))))
+        .max_by_key(|extent| (extent.end, version_of(&extent.object))))
 }
 
 /// The records under `root` that follow the tier of `key`.
 fn lost_records(state: &MetadataState, key: TopicIdPartition, root: Extent) -> Option<LogCopy> {
     let start = state
         .tier(key)
-        .map_or(root.base, |it| it.log.end.max(root.base));
+        .map_or(root.base, |tier| tier.log.end.max(root.base));
     let ObjectWriter::Tier { leader_epoch, .. } = root.object.writer else {
         return None;
     };
@@ -157,7 +157,7 @@ async fn write_backup(
         stored_len: contents
             .partitions
             .iter()
-            .map(|(_, it)| it.tiered.stored_len())
+            .map(|(_, copy)| copy.tiered.stored_len())
             .sum(),
         uploaded_len: 0,
         // No running backup has the id 0, so the collector deletes this object after the summary.
@@ -197,22 +197,22 @@ fn metadata_for(
         state
             .records()
             .into_iter()
-            .filter(|it| matches!(it, MetadataRecord::LevelChanged { .. })),
+            .filter(|record| matches!(record, MetadataRecord::LevelChanged { .. })),
     );
-    for copies in partitions.chunk_by(|one, next| one.0.topic == next.0.topic) {
+    for copies in partitions.chunk_by(|first, next| first.0.topic == next.0.topic) {
         let (last, _) = copies[copies.len() - 1];
         let partition = PartitionState {
             leader_epoch: copies
                 .iter()
-                .map(|(_, it)| it.leader_epoch)
+                .map(|(_, copy)| copy.leader_epoch)
                 .fold(LeaderEpoch(0), Ord::max),
             ..PartitionState::new(vec![BrokerId(1)], &[])
         };
         let topic = Topic {
             name: state
                 .topic_by_id(last.topic)
-                .map_or(format!("unknown-{}", last.topic).into(), |it| {
-                    Arc::clone(&it.name)
+                .map_or(format!("unknown-{}", last.topic).into(), |topic| {
+                    Arc::clone(&topic.name)
                 }),
             id: last.topic,
             partitions: vec![partition; last.partition as usize + 1],
@@ -257,10 +257,12 @@ async fn repair(
     };
     let log = &tier.log;
     let mut chunks = store
-        .extents(key, newer, |it| it.end > log.start && it.base < log.end)
+        .extents(key, newer, |extent| {
+            extent.end > log.start && extent.base < log.end
+        })
         .await?;
-    chunks.retain(|it| it.object.kind == ObjectKind::Chunk);
-    if chunks.last().is_some_and(|it| it.end != log.end) {
+    chunks.retain(|extent| extent.object.kind == ObjectKind::Chunk);
+    if chunks.last().is_some_and(|chunk| chunk.end != log.end) {
         return Ok(());
     }
     let leader_epoch = partition.leader_epoch;

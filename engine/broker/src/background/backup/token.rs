@@ -136,7 +136,9 @@ impl TokenKeeper {
         let second = self.second_store().await;
         let (holder, greatest) = second
             .as_ref()
-            .and_then(|(store, tokens)| Some((store, *tokens.last().filter(|it| **it > stored)?)))
+            .and_then(|(store, tokens)| {
+                Some((store, *tokens.last().filter(|newest| **newest > stored)?))
+            })
             .unwrap_or((store, stored));
         let state = self.ctx.metadata.state();
         match state.store_owner(greatest) {
@@ -278,7 +280,7 @@ fn change_count(state: &MetadataState) -> u64 {
     let others = [state.backups().last_id, is_taking_over.into()];
     state
         .tiers()
-        .map(|(_, it)| it.sequence)
+        .map(|(_, tier)| tier.sequence)
         .chain(others)
         .fold(0, u64::wrapping_add)
 }

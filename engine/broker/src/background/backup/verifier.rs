@@ -49,7 +49,7 @@ impl Verifier {
     pub(super) fn start_if_due(self: &Arc<Self>, store: &ClusterStore) {
         let ctx = &self.ctx;
         let state = ctx.metadata.state();
-        let verified = state.verification().map(|it| &**it);
+        let verified = state.verification().map(|verification| &**verification);
         let interval_ms = ctx.settings().remote.verify_interval_ms;
         if let Some(newest) = &state.backups().last
             && is_due(newest.id, verified, interval_ms, ctx.runtime.wall_ms())
@@ -75,13 +75,13 @@ impl Verifier {
             && self
                 .store
                 .open_backups()
-                .is_ok_and(|it| it.is_same_client(&store))
+                .is_ok_and(|current| current.is_same_client(&store))
         {
             let stepped = match next {
                 Some(cursor) => self
                     .step(&store, &mut found, cursor)
                     .await
-                    .map(|it| next = it.next),
+                    .map(|step| next = step.next),
                 None => match self.record(&store, found.clone()).await {
                     Ok(()) => break,
                     failed => failed,
@@ -129,7 +129,7 @@ impl Verifier {
                     .backups()
                     .last
                     .as_ref()
-                    .map(|it| it.id);
+                    .map(|last| last.id);
                 if (newest == Some(backup) || !found.damage.is_empty() && backup < FIRST_SALVAGE_ID)
                     && let Err(error) = self.record(store, found).await
                 {
@@ -169,7 +169,12 @@ impl Verifier {
         let is_listed = store.backup_ids().await?.contains(&id);
         let state = ctx.metadata.state();
         // The cluster never deletes the summary of a backup that the metadata has as the newest.
-        let is_deleted = !is_listed && state.backups().last.as_ref().is_none_or(|it| it.id != id);
+        let is_deleted = !is_listed
+            && state
+                .backups()
+                .last
+                .as_ref()
+                .is_none_or(|last| last.id != id);
         if is_deleted {
             return Ok(());
         }
@@ -193,6 +198,9 @@ fn is_due(
     interval_ms: Option<i64>,
     now_ms: i64,
 ) -> bool {
-    verified.is_some_and(|it| !it.damage.is_empty() && it.backup != newest)
-        || interval_ms.is_some_and(|ms| verified.is_none_or(|it| has_passed(it.at_ms, ms, now_ms)))
+    verified.is_some_and(|verification| {
+        !verification.damage.is_empty() && verification.backup != newest
+    }) || interval_ms.is_some_and(|ms| {
+        verified.is_none_or(|verification| has_passed(verification.at_ms, ms, now_ms))
+    })
 }

@@ -69,9 +69,9 @@ impl LossReporter {
             self.publisher.retry_offline_partitions().await;
         }
         let catalog = ctx.catalog();
-        let fronts = catalog.partitions().filter(|one| {
-            one.data_loss().has_lost_head
-                || (one.data_loss().lacks_producers && self.may_leave_isr(&one.key()))
+        let fronts = catalog.partitions().filter(|partition| {
+            partition.data_loss().has_lost_head
+                || (partition.data_loss().lacks_producers && self.may_leave_isr(&partition.key()))
         });
         let lost: BTreeSet<TopicIdPartition> = fronts
             .map(|partition| partition.key())
@@ -138,9 +138,9 @@ impl LossReporter {
         let catalog = self.ctx.catalog();
         let leaving = catalog
             .partitions()
-            .filter(|one| one.data_loss().must_leave_isr);
+            .filter(|partition| partition.data_loss().must_leave_isr);
         let lost: Vec<_> = leaving
-            .map(|one| one.key())
+            .map(|partition| partition.key())
             .chain(self.blocked_by_corruption())
             .filter(|key| self.may_leave_isr(key))
             .collect();
@@ -167,7 +167,7 @@ impl LossReporter {
             known.is_some_and(|known| known.isr_and_elr().any(is_live))
                 && catalog
                     .with_key(*key)
-                    .is_some_and(|one| one.unreplicable_offset().is_some())
+                    .is_some_and(|partition| partition.unreplicable_offset().is_some())
         });
         blocked
     }

@@ -47,7 +47,7 @@ impl DiskMonitor {
     pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
         handlers.add(self, async |this, _, _: ProbeDisk| {
             let latency = this.probe.sample(&this.ctx.runtime);
-            Ok(latency.map(|it| it.as_micros() as u64))
+            Ok(latency.map(|latency| latency.as_micros() as u64))
         });
     }
 
@@ -102,13 +102,17 @@ impl DiskMonitor {
 
     /// The latency of this disk, if it is above the threshold and far above that of the peers.
     async fn outlier_latency(&self) -> Option<Duration> {
-        let own = self.sample().filter(|it| *it >= self.threshold())?;
+        let own = self
+            .sample()
+            .filter(|latency| *latency >= self.threshold())?;
         let peers = self.ctx.peers.as_ref()?;
         let calls = {
             let state = self.ctx.metadata.state();
             let me = self.ctx.metadata.broker();
-            let others = state.brokers().filter(|it| it.id != me && !it.fenced);
-            let calls = others.map(|it| peers.call(it.id, ProbeDisk {}, CALL_LIMIT));
+            let others = state
+                .brokers()
+                .filter(|broker| broker.id != me && !broker.fenced);
+            let calls = others.map(|broker| peers.call(broker.id, ProbeDisk {}, CALL_LIMIT));
             Vec::from_iter(calls.take(PEERS_MAX))
         };
         let mut latencies = Vec::new();
@@ -131,7 +135,9 @@ impl DiskMonitor {
     fn has_slow_sync(&self) -> bool {
         let now = self.ctx.runtime.mono();
         let catalog = self.ctx.catalog();
-        let latencies = catalog.partitions().map(|it| it.take_sync_latency(now));
+        let latencies = catalog
+            .partitions()
+            .map(|partition| partition.take_sync_latency(now));
         !self.timeout().is_zero() && latencies.max() >= Some(self.threshold())
     }
 

@@ -88,8 +88,9 @@ impl Rebalancer {
                     self.start_if_unbalanced(settings.auto_rebalance_rate).await;
                 }
             }
-            execution
-                .take_if(|it: &mut Execution| running.as_ref().is_none_or(|now| !it.is_for(now)));
+            execution.take_if(|execution: &mut Execution| {
+                running.as_ref().is_none_or(|now| !execution.is_for(now))
+            });
             let mut obstacle = None;
             if let Some(running) = &running {
                 let execution = execution.get_or_insert_with(|| Execution::new(ctx, running));
@@ -100,7 +101,7 @@ impl Rebalancer {
                 (_, Some(PeerRejection::Impossible(_))) => GROWTH_INTERVAL,
                 _ => IDLE_INTERVAL,
             };
-            *self.obstacle.lock() = obstacle.map(|it| it.to_string());
+            *self.obstacle.lock() = obstacle.map(|obstacle| obstacle.to_string());
             ctx.runtime.sleep(pause).await;
         }
     }
@@ -113,7 +114,7 @@ impl Rebalancer {
             ctx.metadata
                 .state()
                 .partition_by_id(*key)
-                .is_none_or(|it| !it.is_reassigning())
+                .is_none_or(|partition| !partition.is_reassigning())
         };
         let grown = BTreeSet::from_iter(growing.extract_if(.., has_grown));
         if !grown.is_empty() && settings.leader_rebalance {
@@ -134,7 +135,9 @@ impl Rebalancer {
         let is_stable = {
             let state = ctx.metadata.state();
             state.check_remaining_brokers(&[]).is_ok()
-                && !state.all_partitions().any(|(_, it)| it.is_reassigning())
+                && !state
+                    .all_partitions()
+                    .any(|(_, partition)| partition.is_reassigning())
         };
         if is_stable
             && let Ok(plan) = plan(ctx, &[], DiskUsage::default()).await
@@ -165,7 +168,7 @@ fn contact_lost_brokers(ctx: &BrokerContext) {
     let members = ctx.metadata.quorum().status().members;
     for lost in state
         .brokers()
-        .filter(|broker| members.iter().all(|it| it.id != broker.id))
+        .filter(|broker| members.iter().all(|member| member.id != broker.id))
     {
         let response = peers.call(lost.id, Discover {}, GROWTH_INTERVAL);
         ctx.runtime
@@ -194,10 +197,10 @@ async fn elect_preferred_leaders(
     let elections = {
         let state = ctx.metadata.state();
         let live = live_brokers(ctx);
-        let due = state.all_partitions().filter(|(key, it)| {
-            let preferred = it.replicas[0];
-            it.leader != Some(preferred)
-                && it.in_sync.contains(&preferred)
+        let due = state.all_partitions().filter(|(key, partition)| {
+            let preferred = partition.replicas[0];
+            partition.leader != Some(preferred)
+                && partition.in_sync.contains(&preferred)
                 && live.contains(&preferred)
                 && is_selected(*key)
         });

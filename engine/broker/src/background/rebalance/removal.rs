@@ -29,9 +29,9 @@ enum VoterStep {
 pub(super) async fn step(ctx: &BrokerContext, removed: &[BrokerId]) -> Result<bool, PeerRejection> {
     let (metadata, me, now) = (&ctx.metadata, ctx.metadata.broker(), ctx.runtime.mono());
     let members = metadata.quorum().status().members;
-    let is_alive = |it: &Member| {
-        it.id == me
-            || it
+    let is_alive = |member: &Member| {
+        member.id == me
+            || member
                 .last_contact
                 .is_some_and(|at| now <= at + LIVENESS_WINDOW)
     };
@@ -66,7 +66,7 @@ pub(super) async fn step(ctx: &BrokerContext, removed: &[BrokerId]) -> Result<bo
                 )));
             }
 
-            if metadata.state().is_unfenced(id) && members.iter().all(|it| it.id != id) {
+            if metadata.state().is_unfenced(id) && members.iter().all(|member| member.id != id) {
                 change(ctx, Change::AddLearner(id)).await?;
             }
             ctx.runtime.mark("decommission.unregistering");
@@ -112,23 +112,24 @@ fn voter_step(
     controller: BrokerId,
     is_alive: impl Fn(&Member) -> bool,
 ) -> Option<VoterStep> {
-    let (leaving, remaining): (Vec<&Member>, Vec<_>) =
-        members.iter().partition(|it| removed.contains(&it.id));
+    let (leaving, remaining): (Vec<&Member>, Vec<_>) = members
+        .iter()
+        .partition(|member| removed.contains(&member.id));
     // Removing a live voter before a dead one could cost the majority.
     let next = leaving
         .into_iter()
-        .filter(|it| it.is_voter)
-        .min_by_key(|it| is_alive(it))?;
+        .filter(|member| member.is_voter)
+        .min_by_key(|member| is_alive(member))?;
     let voters_min = if remaining.len() >= 3 { 3 } else { 1 };
     let (voters, learners): (Vec<&Member>, Vec<_>) =
-        remaining.into_iter().partition(|it| it.is_voter);
+        remaining.into_iter().partition(|member| member.is_voter);
     if voters.len() < voters_min
-        && let Some(learner) = learners.iter().find(|it| is_alive(it))
+        && let Some(learner) = learners.iter().find(|learner| is_alive(learner))
     {
         return Some(VoterStep::Change(Change::AddVoter(learner.id)));
     }
-    let live = Vec::from_iter(voters.iter().filter(|it| is_alive(it)));
-    let successor = live.iter().max_by_key(|it| it.matched);
+    let live = Vec::from_iter(voters.iter().filter(|voter| is_alive(voter)));
+    let successor = live.iter().max_by_key(|voter| voter.matched);
     Some(match successor.filter(|_| 2 * live.len() > voters.len()) {
         None => VoterStep::AwaitMajority,
         Some(successor) if removed.contains(&controller) => {
@@ -152,8 +153,8 @@ mod tests {
         };
         let members = Vec::from_iter((1..=size).map(member));
         let removed = Vec::from_iter(removed.iter().copied().map(BrokerId));
-        voter_step(&members, &removed, BrokerId(1), |it| {
-            !dead.contains(&it.id.0)
+        voter_step(&members, &removed, BrokerId(1), |member| {
+            !dead.contains(&member.id.0)
         })
     }
 

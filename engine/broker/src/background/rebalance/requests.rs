@@ -138,7 +138,7 @@ impl Rebalancer {
         let is_leaderless = |key: &&_| {
             state
                 .partition_by_id(**key)
-                .is_some_and(|it| it.leader.is_none())
+                .is_some_and(|partition| partition.leader.is_none())
         };
         let blocked_by = match (
             state.check_remaining_brokers(&rebalance.goal.decommission),
@@ -200,13 +200,13 @@ fn rejection(error: CommitError<RebalanceError>) -> PeerRejection {
 }
 
 fn named<'a>(state: &MetadataState, moves: impl Iterator<Item = &'a Move>) -> Vec<PartitionMove> {
-    let named = moves.filter_map(|one| {
+    let named = moves.filter_map(|planned| {
         Some(PartitionMove {
-            topic: state.topic_by_id(one.partition.topic)?.name.to_string(),
-            partition: one.partition.partition,
-            from: one.from.clone(),
-            to: one.to.clone(),
-            bytes: one.bytes,
+            topic: state.topic_by_id(planned.partition.topic)?.name.to_string(),
+            partition: planned.partition.partition,
+            from: planned.from.clone(),
+            to: planned.to.clone(),
+            bytes: planned.bytes,
         })
     });
     named.collect()
@@ -221,10 +221,10 @@ fn warnings(
     let mut warnings = Vec::new();
     let counts = brokers
         .iter()
-        .filter(|it| !it.is_removed)
-        .map(|it| it.replicas.1);
+        .filter(|broker| !broker.is_removed)
+        .map(|broker| broker.replicas.1);
     let remaining = counts.clone().count();
-    if counts.clone().max() > counts.min().map(|it| it + 1) {
+    if counts.clone().max() > counts.min().map(|min| min + 1) {
         warnings.push(
             "the replica counts stay uneven, because the racks have different numbers of brokers"
                 .to_owned(),
@@ -235,9 +235,11 @@ fn warnings(
     }
     let shrinking = named(
         state,
-        plan.moves.iter().filter(|it| it.to.len() < it.from.len()),
+        plan.moves
+            .iter()
+            .filter(|planned| planned.to.len() < planned.from.len()),
     );
-    let topics = BTreeSet::from_iter(shrinking.into_iter().map(|it| it.topic));
+    let topics = BTreeSet::from_iter(shrinking.into_iter().map(|planned| planned.topic));
     if !topics.is_empty() {
         let topics = Vec::from_iter(topics).join(", ");
         warnings.push(format!(

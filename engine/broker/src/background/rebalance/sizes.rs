@@ -24,7 +24,7 @@ pub(super) async fn describe(ctx: &BrokerContext, request: DescribeLogSizes) -> 
     let logs = ctx.runtime.compute(move || {
         let led = state
             .all_partitions()
-            .filter(|(_, it)| it.leader == Some(me));
+            .filter(|(_, partition)| partition.leader == Some(me));
         let keys = request
             .partitions
             .unwrap_or_else(|| led.map(|(key, _)| key).collect());
@@ -68,7 +68,12 @@ pub(super) async fn broker_disks(
     state: &MetadataState,
 ) -> Result<BTreeMap<BrokerId, BrokerDisk>, PeerRejection> {
     let keys = Vec::from_iter(state.replication_targets().factors.keys().copied());
-    let unfenced = || state.brokers().filter(|it| !it.fenced).map(|it| it.id);
+    let unfenced = || {
+        state
+            .brokers()
+            .filter(|broker| !broker.fenced)
+            .map(|broker| broker.id)
+    };
     let requests = unfenced().map(|id| (id, Some(keys.clone())));
     let mut responses = BTreeMap::from_iter(call_unfenced(ctx, requests, PLAN_TIMEOUT).await);
     let disks = unfenced().map(|id| {
@@ -108,7 +113,7 @@ pub(super) async fn copied_bytes(
     let logs = responses
         .into_iter()
         .filter_map(|(_, sizes)| sizes)
-        .flat_map(|it| it.logs);
+        .flat_map(|sizes| sizes.logs);
     let copied = logs
         .filter_map(|(key, bytes)| Some(rebalance.moving.get(&key)?.bytes.min(bytes)))
         .sum();

@@ -49,5 +49,5 @@ pub(super) async fn step(ctx: &BrokerContext) -> Result<Vec<TopicIdPartition>, P
         .advance_replication_targets(&moves, &shortages)
         .await
         .map_err(commit_rejection)?;
-    Ok(moves.iter().map(|it| it.partition).collect())
+    Ok(moves.iter().map(|planned| planned.partition).collect())
 }

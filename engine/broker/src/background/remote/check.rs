@@ -30,7 +30,7 @@ impl RemoteStore {
                     url,
                     ..ObjectsConfig::default()
                 })],
-                None => StoreRole::ALL.map(|it| this.open(it)).into(),
+                None => StoreRole::ALL.map(|role| this.open(role)).into(),
             };
             let read = async |store: Result<ClusterStore, RemoteError>| {
                 let store = store?;
@@ -75,13 +75,13 @@ impl RemoteStore {
             Some((store.url, store.is_backup_store, store.encryption_key))
         };
         if let Some(running) = &metadata.state().backups().running
-            && location(&old).is_some_and(|it| Some(it) != location(&new))
+            && location(&old).is_some_and(|old_location| Some(old_location) != location(&new))
         {
             return Err(RemoteError::BackupRunning(running.id));
         }
         if let Some(config) = new
             .standalone
-            .filter(|it| Some(it) != old.standalone.as_ref())
+            .filter(|config| Some(config) != old.standalone.as_ref())
         {
             self.check_new(&config).await?;
         }
@@ -111,14 +111,16 @@ impl RemoteStore {
         let Some(new) = &new else {
             return state
                 .topics()
-                .find(|it| it.is_tiered())
-                .map_or(Ok(()), |it| Err(RemoteError::InUse(Arc::clone(&it.name))));
+                .find(|topic| topic.is_tiered())
+                .map_or(Ok(()), |topic| {
+                    Err(RemoteError::InUse(Arc::clone(&topic.name)))
+                });
         };
         let store = self.check_new(new).await?;
         let is_moved = old.is_none_or(|old| (&old.url, &old.endpoint) != (&new.url, &new.endpoint));
         for (key, root) in state
             .tiers()
-            .filter_map(|(key, it)| Some((key, it.log.root?)))
+            .filter_map(|(key, tier)| Some((key, tier.log.root?)))
             .filter(|_| is_moved)
         {
             match (
@@ -138,10 +140,15 @@ impl RemoteStore {
     pub(crate) async fn writable(&self, role: StoreRole) -> Result<ClusterStore, RemoteError> {
         let store = self.open(role)?;
         match self
-            .with_client(&store, |it| it.checked_with.clone())
+            .with_client(&store, |client| client.checked_with.clone())
             .flatten()
         {
-            Some(brokers) if self.other_brokers().iter().all(|it| brokers.contains(it)) => {
+            Some(brokers)
+                if self
+                    .other_brokers()
+                    .iter()
+                    .all(|broker| brokers.contains(broker)) =>
+            {
                 Ok(store)
             }
             _ => self.check_again(role).await,
@@ -153,7 +160,7 @@ impl RemoteStore {
         let others = self.other_brokers();
         let store = self.open(role)?;
         self.check(&store, None, &others).await?;
-        self.with_client(&store, |it| it.checked_with = Some(others));
+        self.with_client(&store, |client| client.checked_with = Some(others));
         Ok(store)
     }
 
@@ -184,7 +191,7 @@ impl RemoteStore {
             let missed = join_all(calls)
                 .await
                 .iter()
-                .position(|it| matches!(it, Ok(Ok(false))));
+                .position(|response| matches!(response, Ok(Ok(false))));
             missed.map_or(Ok(()), |at| Err(RemoteError::NotShared(others[at])))
         };
         let all = async {
@@ -211,8 +218,8 @@ impl RemoteStore {
         let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
         state
             .brokers()
-            .filter(|it| !it.fenced && it.id != me)
-            .map(|it| it.id)
+            .filter(|broker| !broker.fenced && broker.id != me)
+            .map(|broker| broker.id)
             .collect()
     }
 }

@@ -37,8 +37,8 @@ impl ChunkSource<'_> {
         let mut chunk = ChunkBuilder::new(seed, start, batch_codec);
         let segment = self
             .partition
-            .with_log(|log| log.segments().find(|it| it.end > start));
-        if segment.is_some_and(|it| it.awaits_packing || it.packed_bytes.is_some()) {
+            .with_log(|log| log.segments().find(|segment| segment.end > start));
+        if segment.is_some_and(|segment| segment.awaits_packing || segment.packed_bytes.is_some()) {
             chunk.packing = Packing::Packed;
         }
         let mut index = has_key_index
@@ -55,7 +55,7 @@ impl ChunkSource<'_> {
             let pushed = runtime.compute(move || {
                 index
                     .iter_mut()
-                    .for_each(|it| it.add_batches(&batches, seed));
+                    .for_each(|builder| builder.add_batches(&batches, seed));
                 chunk.push_block(&batches).map(|()| (chunk, index))
             });
             (chunk, index) = pushed
@@ -68,7 +68,7 @@ impl ChunkSource<'_> {
                 break;
             }
         }
-        if let Some(index) = index.filter(|it| it.end() > start) {
+        if let Some(index) = index.filter(|builder| builder.end() > start) {
             let name = FileName::in_chunk(key, start..index.end(), self.epoch);
             chunk.push_key_index(
                 runtime.compute(move || index.finish(name)).await,

@@ -214,12 +214,12 @@ impl RemoteStore {
     /// The last failure of each activity that has failed in the last seconds.
     pub fn problems(&self) -> Vec<(Activity, String)> {
         let (problems, now) = (self.problems.lock(), self.ctx.runtime.mono());
-        let current = problems.iter().filter(|(activity, it)| {
+        let current = problems.iter().filter(|(activity, problem)| {
             matches!(activity, Activity::Cleanup | Activity::BackupCleanup)
-                || now < it.at + PROBLEM_LIFETIME
+                || now < problem.at + PROBLEM_LIFETIME
         });
         current
-            .map(|(activity, it)| (*activity, it.message.clone()))
+            .map(|(activity, problem)| (*activity, problem.message.clone()))
             .collect()
     }
 
@@ -267,7 +267,7 @@ impl RemoteStore {
         clients
             .iter_mut()
             .flatten()
-            .find(|it| it.store.is_same_client(store))
+            .find(|client| client.store.is_same_client(store))
             .map(access)
     }
 
@@ -287,7 +287,7 @@ impl RemoteStore {
     pub(crate) fn end_problem(&self, ended: Activity, since: Duration) {
         self.problems
             .lock()
-            .retain(|activity, it| *activity != ended || it.at >= since);
+            .retain(|activity, problem| *activity != ended || problem.at >= since);
     }
 
     /// Counts and logs a failure.

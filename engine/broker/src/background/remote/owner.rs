@@ -15,7 +15,7 @@ pub(crate) const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 impl RemoteStore {
     /// Like [`RemoteStore::check_owner`], unless that has just succeeded.
     pub(crate) async fn ensure_owner(&self, store: &ClusterStore) -> Result<(), RemoteError> {
-        match self.with_client(store, |it| it.owned_at).flatten() {
+        match self.with_client(store, |client| client.owned_at).flatten() {
             Some(at) if self.ctx.runtime.mono() < at + OWNER_CHECK_INTERVAL => Ok(()),
             _ => self.check_owner(store).await,
         }
@@ -33,7 +33,7 @@ impl RemoteStore {
         let stored = store.tokens().await?.pop().unwrap_or_default();
         let owner = || metadata.state().store_owner(stored);
         let is_owner = owner() == StoreOwner::This;
-        self.with_client(store, |it| it.owned_at = is_owner.then_some(began));
+        self.with_client(store, |client| client.owned_at = is_owner.then_some(began));
         if is_owner {
             Ok(())
         } else if metadata.is_still_controller().await && owner() == StoreOwner::Other {

@@ -112,7 +112,10 @@ impl Repairer {
                 .lock()
                 .due(|key| self.other_replicas(key), now);
             for key in self.corruption.take() {
-                let taken = ctx.catalog().with_key(key).map(|one| one.take_suspects());
+                let taken = ctx
+                    .catalog()
+                    .with_key(key)
+                    .map(|partition| partition.take_suspects());
                 for no in taken.unwrap_or_default() {
                     // A segment in backoff stays in backoff when a reader hits the corruption
                     // again.
@@ -160,7 +163,10 @@ impl Repairer {
     pub(crate) fn corrupt_replica_count(&self) -> usize {
         let catalog = self.ctx.catalog();
         if self.ctx.is_single_node() {
-            return catalog.partitions().filter(|it| it.has_suspects()).count();
+            return catalog
+                .partitions()
+                .filter(|partition| partition.has_suspects())
+                .count();
         }
         let segments = self.unrepaired.lock().segments();
         // A deleted segment stays in the list until its next retry.
@@ -326,7 +332,7 @@ impl Repairer {
     ) -> bool {
         let peers = self.ctx.peers.as_ref().expect("a cluster has peers");
         let me = self.ctx.metadata.broker();
-        let Some(leader) = self.leader_of(partition).filter(|it| *it != me) else {
+        let Some(leader) = self.leader_of(partition).filter(|leader| *leader != me) else {
             return false;
         };
         let Ok(link) = peers.dial(leader, DIAL_LIMIT).await else {
@@ -338,7 +344,7 @@ impl Repairer {
             prefix: DeletedPrefix::Required,
         };
         let expected = source.compute_checksum(no).await;
-        expected.is_ok_and(|it| checksum_mismatch(content, &it).is_none())
+        expected.is_ok_and(|expected| checksum_mismatch(content, &expected).is_none())
     }
 
     /// Replaces segment `no` with a copy from `replica`. The old file stays until the new one is
@@ -483,7 +489,7 @@ async fn fetch_chunk(
 fn lacks_creation_time(partition: &Partition, no: SegmentNo) -> bool {
     partition.with_log(|log| {
         log.segments()
-            .any(|one| one.no == no && one.created_ms == 0)
+            .any(|segment| segment.no == no && segment.created_ms == 0)
     })
 }
 

@@ -49,11 +49,9 @@ impl PartitionJob for SealedReporter {
             self.send_at.set(runtime.mono() + INTERVAL);
         }
         if let Some(update) = self.unrecorded(partition)
-            && !self
-                .unsent
-                .borrow()
-                .iter()
-                .any(|it| TopicIdPartition::new(it.topic, it.partition) == partition.key())
+            && !self.unsent.borrow().iter().any(|report| {
+                TopicIdPartition::new(report.topic, report.partition) == partition.key()
+            })
             && let Some(report) = self.build_sealed_report(partition, &update).await
         {
             self.unsent.borrow_mut().push(report);

@@ -117,8 +117,9 @@ impl Scrubber {
             partition.with_log(|log| {
                 let sealed = log
                     .segments()
-                    .filter(|it| it.sealed && it.end > log.start());
-                segments.extend(sealed.map(|it| ((partition.key(), it.no), it.bytes)));
+                    .filter(|segment| segment.sealed && segment.end > log.start());
+                segments
+                    .extend(sealed.map(|segment| ((partition.key(), segment.no), segment.bytes)));
             });
         }
         segments.retain(|(segment, _)| Some(*segment) > self.position.verified);

@@ -36,8 +36,8 @@ impl AgeLimit {
         // is older than the segments that follow it.
         let old = segments
             .iter()
-            .rfind(|it| self.exceeds(it.created_ms, self.retention_ms));
-        let old_end = old.map_or(Offset::ZERO, |it| it.start);
+            .rfind(|segment| self.exceeds(segment.created_ms, self.retention_ms));
+        let old_end = old.map_or(Offset::ZERO, |segment| segment.start);
         let (limit, lowest) = (self.clone(), self.lowest_kept_timestamp());
         move |end, max_timestamp| {
             let is_old = || {
@@ -71,7 +71,8 @@ impl AgeLimit {
 
     /// Whether more than `age_ms` has passed since a broker made `timestamp`.
     fn exceeds(&self, timestamp: i64, age_ms: u64) -> bool {
-        u64::try_from(self.clocks.age_ms(timestamp, self.now_ms)).is_ok_and(|it| it > age_ms)
+        u64::try_from(self.clocks.age_ms(timestamp, self.now_ms))
+            .is_ok_and(|actual_ms| actual_ms > age_ms)
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) fn applies_to(settings: &TopicSettings) -> bool {
     settings.is_in_budget
         || settings
             .tiering
-            .is_some_and(|it| it.uploads && it.local_retention_bytes.is_none())
+            .is_some_and(|tiering| tiering.uploads && tiering.local_retention_bytes.is_none())
 }
 
 /// Keeps the local replicas within the budget.
@@ -109,10 +109,10 @@ impl BudgetEnforcer {
         let ctx = Arc::clone(&self.ctx);
         let catalog = ctx.catalog();
         let own_budget = RetentionBudget::bytes(&ctx.runtime, &ctx.settings());
-        let topics = catalog.topics().filter(|it| it.settings.is_in_budget);
+        let topics = catalog.topics().filter(|topic| topic.settings.is_in_budget);
         let keys = topics
-            .flat_map(|it| it.online_partitions())
-            .map(|it| it.key());
+            .flat_map(|topic| topic.online_partitions())
+            .map(|partition| partition.key());
         let (state, me) = (ctx.metadata.state(), ctx.metadata.broker());
         self.budget = own_budget.map(|own| RetentionBudget::among_replicas(&state, me, own, keys));
         drop(state);
@@ -120,29 +120,29 @@ impl BudgetEnforcer {
         let has_reports = !ctx.budget.state.lock().reports.is_empty();
         let topics = catalog
             .topics()
-            .filter(|it| !it.settings.is_in_budget && applies_to(&it.settings));
-        let tiered: Vec<_> = topics.flat_map(|it| it.online_partitions()).collect();
+            .filter(|topic| !topic.settings.is_in_budget && applies_to(&topic.settings));
+        let tiered: Vec<_> = topics.flat_map(|topic| topic.online_partitions()).collect();
         let Some(budget) = self
             .budget
             .or((has_reports || !tiered.is_empty()).then_some(u64::MAX))
         else {
             let keys = std::mem::take(&mut self.replicas).into_keys();
-            keys.filter_map(|it| catalog.with_key(it))
-                .for_each(|it| it.set_retention_pressure(Pressure::Low));
+            keys.filter_map(|key| catalog.with_key(key))
+                .for_each(|partition| partition.set_retention_pressure(Pressure::Low));
             self.is_throttled = false;
             self.set_exceeds_volume(false);
             *ctx.budget.state.lock() = BudgetState::default();
             return OverBudget::new();
         };
-        let topics = catalog.topics().filter(|it| it.settings.is_in_budget);
+        let topics = catalog.topics().filter(|topic| topic.settings.is_in_budget);
         let (events, messages): (Vec<_>, Vec<_>) = topics
-            .flat_map(|it| it.online_partitions())
-            .partition(|it| ctx.frontends.is_event_topic(&it.name().topic));
+            .flat_map(|topic| topic.online_partitions())
+            .partition(|partition| ctx.frontends.is_event_topic(&partition.name().topic));
         let topics = ctx
             .frontends
             .compacted_topics()
             .filter_map(|name| catalog.named(name));
-        let compacted: Vec<_> = topics.flat_map(|it| it.online_partitions()).collect();
+        let compacted: Vec<_> = topics.flat_map(|topic| topic.online_partitions()).collect();
         self.force_cleaning(&compacted);
         let tiered_budget = RetentionBudget::default_bytes(&ctx.runtime);
         let input = BudgetInput {
@@ -151,15 +151,24 @@ impl BudgetEnforcer {
             outvoted_volume: volume_bytes(&ctx.runtime).filter(|_| self.budget > own_budget),
             is_short: ctx.disk_space.is_short(),
             is_full: ctx.disk_space.is_low(),
-            messages: messages.iter().map(|it| self.trimmed(it)).collect(),
-            events: events.iter().map(|it| self.trimmed(it)).collect(),
+            messages: messages
+                .iter()
+                .map(|partition| self.trimmed(partition))
+                .collect(),
+            events: events
+                .iter()
+                .map(|partition| self.trimmed(partition))
+                .collect(),
             tiered: tiered
                 .iter()
                 .filter(|_| tiered_budget.is_some())
-                .map(|it| self.trimmed(it))
+                .map(|partition| self.trimmed(partition))
                 .collect(),
             tiered_budget: tiered_budget.unwrap_or(u64::MAX),
-            compacted: compacted.iter().map(|it| self.compacted(it)).collect(),
+            compacted: compacted
+                .iter()
+                .map(|partition| self.compacted(partition))
+                .collect(),
         };
         let plan = self.planner.plan(&input);
         self.set_exceeds_volume(plan.exceeds_volume);
@@ -271,7 +280,8 @@ impl BudgetEnforcer {
     }
 
     fn leader(&self, partition: &Partition) -> Option<Leader> {
-        let isr: Vec<BrokerId> = partition.with_leader_state(|it| it.maximal_isr().collect())?;
+        let isr: Vec<BrokerId> =
+            partition.with_leader_state(|state| state.maximal_isr().collect())?;
         let key = partition.key();
         // On a tiered topic the budget limits only the local bytes, so no message is lost.
         let is_tiered = self.ctx.tier_settings(key).is_some();
@@ -308,9 +318,9 @@ impl BudgetEnforcer {
             return;
         }
         self.force_cleaning_at = now + FORCED_CLEANING_INTERVAL;
-        for partition in replicas.iter().filter(|it| {
+        for partition in replicas.iter().filter(|replica| {
             ctx.disk_space.is_short()
-                && measure(it, CountedPlain::All).1.bytes() >= FORCED_CLEANING_BYTES_MIN.get()
+                && measure(replica, CountedPlain::All).1.bytes() >= FORCED_CLEANING_BYTES_MIN.get()
         }) {
             partition.roll_at_size(0);
             partition.request_cleaning();
@@ -321,20 +331,22 @@ impl BudgetEnforcer {
     /// The size of the snapshots and the key index. Lists the directory if the sealed segments have changed.
     fn index_bytes(&mut self, partition: &Partition, usage: &LogUsage) -> u64 {
         let known = self.replicas.entry(partition.key()).or_default();
-        let ends = [usage.sealed.first(), usage.sealed.last()].map(|it| it.map(|(end, _)| *end));
+        let ends =
+            [usage.sealed.first(), usage.sealed.last()].map(|segment| segment.map(|(end, _)| *end));
         if known.measured_at != ends
             && let Ok(files) = self.ctx.runtime.disk().list(&partition.name().to_string())
         {
-            let is_index = |name: &str| !SEGMENT_SUFFIXES.iter().any(|it| name.ends_with(it));
+            let is_index =
+                |name: &str| !SEGMENT_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
             let bytes: u64 = files
                 .iter()
-                .filter(|it| is_index(&it.name))
-                .map(|it| it.len)
+                .filter(|file| is_index(&file.name))
+                .map(|file| file.len)
                 .sum();
             // Deleted segments keep their files, and so their snapshots, until the next sync job.
             let file_count = files
                 .iter()
-                .filter(|it| it.name.ends_with(SEGMENT_SUFFIXES[0]))
+                .filter(|file| file.name.ends_with(SEGMENT_SUFFIXES[0]))
                 .count();
             let live_count = usage.sealed.len() + 1;
             known.index_bytes = bytes / file_count.max(live_count) as u64 * live_count as u64;
@@ -359,7 +371,7 @@ fn measure(partition: &Partition, counted: CountedPlain) -> (LeaderEpoch, LogUsa
     let (epoch, committed) = (partition.epoch(), partition.offsets().high_watermark);
     let mut usage = LogUsage::default();
     partition.with_log(|log| {
-        for segment in log.segments().filter(|it| it.end > log.start()) {
+        for segment in log.segments().filter(|segment| segment.end > log.start()) {
             let mut bytes = segment.packed_bytes.unwrap_or(segment.bytes);
             let counts_plain =
                 counted == CountedPlain::All || counted == CountedPlain::Active && !segment.sealed;

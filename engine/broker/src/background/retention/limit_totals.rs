@@ -31,7 +31,7 @@ pub(super) struct LimitTotals {
 pub(super) fn local_bytes_max(settings: &TopicSettings) -> Option<u64> {
     let limit = settings
         .tiering
-        .and_then(|it| it.local_retention_bytes)
+        .and_then(|tiering| tiering.local_retention_bytes)
         .or(settings.retention_bytes);
     limit.filter(|_| !budget::applies_to(settings))
 }
@@ -55,7 +55,7 @@ impl LimitTotals {
             if segment_bytes < topic.settings.segment_bytes {
                 topic
                     .online_partitions()
-                    .for_each(|it| it.roll_at_size(segment_bytes));
+                    .for_each(|partition| partition.roll_at_size(segment_bytes));
             }
         }
     }
@@ -86,7 +86,7 @@ impl LimitTotals {
                 (limits, log_count) = (limits.saturating_add(needed), log_count + 1);
                 usage.used_bytes += segments
                     .iter()
-                    .map(|it| it.packed_bytes.unwrap_or(it.bytes))
+                    .map(|segment| segment.packed_bytes.unwrap_or(segment.bytes))
                     .sum::<u64>();
                 // An unused topic is no reason for a warning.
                 if has_records {

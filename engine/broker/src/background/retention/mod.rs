@@ -183,9 +183,9 @@ impl Retention {
         let checks_size = is_check || is_urgent;
         let over_budget = self.budget.round();
         let catalog = self.ctx.catalog();
-        let topics = catalog
-            .topics()
-            .filter(|it| checks_size || it.settings.is_in_budget || it.settings.tiering.is_some());
+        let topics = catalog.topics().filter(|topic| {
+            checks_size || topic.settings.is_in_budget || topic.settings.tiering.is_some()
+        });
         for topic in topics {
             let settings = &topic.settings;
             for partition in topic.online_partitions() {
@@ -224,7 +224,8 @@ impl Retention {
                 }
                 if !budget::applies_to(settings) {
                     let limit = local_bytes_max(settings);
-                    let is_over = limit.is_some_and(|it| partition.with_log(|log| log.size()) > it);
+                    let is_over =
+                        limit.is_some_and(|limit| partition.with_log(|log| log.size()) > limit);
                     partition.set_retention_pressure(if is_over {
                         Pressure::High
                     } else {
@@ -291,7 +292,7 @@ impl Retention {
 }
 
 fn end_older_than(partition: &Partition, time_ms: Option<i64>) -> Offset {
-    time_ms.map_or(Offset::ZERO, |it| {
-        partition.with_log(|log| log.end_of_expired_segments(|_, newest| newest < it))
+    time_ms.map_or(Offset::ZERO, |time_ms| {
+        partition.with_log(|log| log.end_of_expired_segments(|_, newest| newest < time_ms))
     })
 }

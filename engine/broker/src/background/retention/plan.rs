@@ -78,21 +78,23 @@ pub(crate) fn plan(input: &Input) -> Plan {
         // An estimate for a partly uploaded segment could make the tier lose too much.
         let from = tier.end;
         plant!("tier-bytes-counted-twice" => let from = input.start);
-        let untiered = segments.iter().filter(|it| it.start >= from);
-        untiered_bytes = untiered.map(|it| it.retention_bytes).sum();
+        let untiered = segments.iter().filter(|segment| segment.start >= from);
+        untiered_bytes = untiered.map(|segment| segment.retention_bytes).sum();
     }
     let (end, cause) = wanted;
     let last = segments
         .iter()
-        .rfind(|it| it.end <= end.min(input.needed_from));
+        .rfind(|segment| segment.end <= end.min(input.needed_from));
     Plan {
         delete_before: last
-            .filter(|it| it.end > input.start)
-            .map(|it| (it.end, cause)),
+            .filter(|segment| segment.end > input.start)
+            .map(|segment| (segment.end, cause)),
         awaits_frontend: input.needed_from.max(input.start) < end,
         tier: Expiry {
             age_limit: input.age_limit.clone(),
-            size_max: input.bytes_max.map(|it| it.saturating_sub(untiered_bytes)),
+            size_max: input
+                .bytes_max
+                .map(|bytes_max| bytes_max.saturating_sub(untiered_bytes)),
         },
     }
 }
@@ -100,14 +102,14 @@ pub(crate) fn plan(input: &Input) -> Plan {
 /// The end of the newest segment after which the log still has `bytes_max` bytes.
 fn end_over_size(segments: &[SegmentInfo], bytes_max: Option<u64>) -> Offset {
     let mut kept = 0;
-    let last = segments.iter().rfind(|it| {
+    let last = segments.iter().rfind(|segment| {
         let is_over = bytes_max.is_some_and(|max| kept >= max);
-        let bytes = it.retention_bytes;
-        plant!("retention-counts-plain-bytes" => let bytes = it.packed_bytes.unwrap_or(it.bytes));
+        let bytes = segment.retention_bytes;
+        plant!("retention-counts-plain-bytes" => let bytes = segment.packed_bytes.unwrap_or(segment.bytes));
         kept += bytes;
         is_over
     });
-    last.map_or(Offset::ZERO, |it| it.end)
+    last.map_or(Offset::ZERO, |segment| segment.end)
 }
 
 /// `retention.ms` and `retention.bytes`, for the chunks of one tier.
@@ -122,14 +124,15 @@ impl Expiry {
     pub(crate) fn is_due(&self, chunk: &Extent, rest: u64) -> bool {
         self.age_limit
             .as_ref()
-            .is_some_and(|it| it.is_chunk_expired(chunk.max_timestamp))
-            || self.size_max.is_some_and(|it| rest >= it)
+            .is_some_and(|limit| limit.is_chunk_expired(chunk.max_timestamp))
+            || self.size_max.is_some_and(|size_max| rest >= size_max)
     }
 
     /// Whether `tier` lists a chunk that has expired or was deleted.
     pub(crate) fn affects(&self, tier: &RemoteLog) -> bool {
-        tier.oldest.is_some_and(|it| {
-            it.end <= tier.start || self.is_due(&it, tier.size().saturating_sub(it.size))
+        tier.oldest.is_some_and(|oldest| {
+            oldest.end <= tier.start
+                || self.is_due(&oldest, tier.size().saturating_sub(oldest.size))
         })
     }
 }

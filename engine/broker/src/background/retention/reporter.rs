@@ -34,14 +34,14 @@ impl BudgetReporter {
         for replica in followed {
             let leader = state
                 .partition_by_id(replica.partition)
-                .and_then(|it| it.leader);
-            if let Some(leader) = leader.filter(|it| *it != ctx.metadata.broker()) {
+                .and_then(|partition| partition.leader);
+            if let Some(leader) = leader.filter(|leader| *leader != ctx.metadata.broker()) {
                 by_leader.entry(leader).or_default().push(replica);
             }
         }
         self.sent.retain(|_, (_, at)| now < *at + REPEAT_INTERVAL);
         for (leader, report) in by_leader {
-            let is_known = self.sent.get(&leader).is_some_and(|it| it.0 == report);
+            let is_known = self.sent.get(&leader).is_some_and(|sent| sent.0 == report);
             if is_known || !self.in_flight.borrow_mut().insert(leader) {
                 continue;
             }

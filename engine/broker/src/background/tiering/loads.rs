@@ -82,7 +82,8 @@ impl Loads {
     pub(super) fn new(ctx: &BrokerContext, store: &Arc<RemoteStore>) -> Arc<Self> {
         // For manifests and tables, for downloaded sections, and for unpacked blocks.
         let memory = ctx.limit_monitor.memory();
-        let sizes = [2, 6, 3].map(|it| memory.budget().size_max(MemoryKind::TieredCache) / 11 * it);
+        let sizes =
+            [2, 6, 3].map(|share| memory.budget().size_max(MemoryKind::TieredCache) / 11 * share);
         let cache = |bytes| LruCache::new(bytes).with_gauge(memory.gauge(MemoryKind::TieredCache));
         Arc::new(Self {
             runtime: ctx.runtime.clone(),
@@ -109,7 +110,7 @@ impl Loads {
             _ => running
                 .waiters
                 .get_mut(&(id, part))
-                .map_or(Ok(None), |it| Err(wait(it))),
+                .map_or(Ok(None), |waiters| Err(wait(waiters))),
         }
     }
 
@@ -209,7 +210,7 @@ impl Loads {
 
 fn wait(waiters: &mut Vec<oneshot::Sender<()>>) -> Miss {
     if waiters.len() == waiters.capacity() {
-        waiters.retain(|it| !it.is_canceled());
+        waiters.retain(|waiter| !waiter.is_canceled());
     }
     let (sender, finished) = oneshot::channel();
     waiters.push(sender);

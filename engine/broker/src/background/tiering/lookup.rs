@@ -29,7 +29,7 @@ impl Tiers {
         let find = |read: &TierRead<'_>| {
             let timestamp = match timestamp {
                 Some(timestamp) => timestamp,
-                None => read.max_timestamp(read.root, local.map_or(0, |it| it.timestamp))?,
+                None => read.max_timestamp(read.root, local.map_or(0, |found| found.timestamp))?,
             };
             read.first_since(read.root, timestamp)
         };
@@ -47,7 +47,7 @@ impl TierRead<'_> {
         let (Some(index), ObjectWriter::Tier { leader_epoch, .. }) = (
             table
                 .key_index
-                .filter(|it| (it.start..it.end).contains(&from)),
+                .filter(|index| (index.start..index.end).contains(&from)),
             chunk.object.writer,
         ) else {
             return Ok(Err(chunk.end));
@@ -69,19 +69,19 @@ impl TierRead<'_> {
                 .manifest(extent)?
                 .extents
                 .iter()
-                .find_map(|it| self.first_since(*it, timestamp).transpose())
+                .find_map(|child| self.first_since(*child, timestamp).transpose())
                 .transpose();
         }
         for block in self
             .table(extent)?
             .blocks
             .iter()
-            .filter(|it| it.max_timestamp >= timestamp && it.end > self.offsets.start)
+            .filter(|block| block.max_timestamp >= timestamp && block.end > self.offsets.start)
         {
             let found = self
                 .records(extent, *block)?
                 .into_iter()
-                .find(|it| it.timestamp >= timestamp);
+                .find(|record| record.timestamp >= timestamp);
             if found.is_some() || block.end >= self.local_start {
                 return Ok(found);
             }
@@ -100,18 +100,23 @@ impl TierRead<'_> {
                 .manifest(extent)?
                 .extents
                 .iter()
-                .try_rfold(known, |known, it| self.max_timestamp(*it, known));
+                .try_rfold(known, |known, child| self.max_timestamp(*child, known));
         }
         let table = self.table(extent)?;
-        let mut blocks = table.blocks.iter().filter(|it| it.end > self.offsets.start);
+        let mut blocks = table
+            .blocks
+            .iter()
+            .filter(|block| block.end > self.offsets.start);
         // The first block may have deleted records.
         let first = blocks.next();
-        let known = blocks.map(|it| it.max_timestamp).fold(known, i64::max);
-        match first.filter(|it| it.max_timestamp > known) {
+        let known = blocks
+            .map(|block| block.max_timestamp)
+            .fold(known, i64::max);
+        match first.filter(|block| block.max_timestamp > known) {
             Some(first) => Ok(self
                 .records(extent, *first)?
                 .iter()
-                .map(|it| it.timestamp)
+                .map(|record| record.timestamp)
                 .fold(known, i64::max)),
             None => Ok(known),
         }
@@ -126,15 +131,15 @@ impl TierRead<'_> {
         let (unpacked, mut records) = (self.unpacked(chunk, &[block])?, Vec::new());
         for batch in self
             .batches(&unpacked[0])
-            .filter(|it| it.head.facts.kind != BatchKind::Placeholder)
+            .filter(|batch| batch.head.facts.kind != BatchKind::Placeholder)
         {
             let frames = batch
                 .frames()
                 .flatten()
-                .filter(|it| (self.offsets.start..self.local_start).contains(&it.offset));
-            records.extend(frames.map(|it| FoundTime {
-                offset: it.offset,
-                timestamp: it.timestamp,
+                .filter(|frame| (self.offsets.start..self.local_start).contains(&frame.offset));
+            records.extend(frames.map(|frame| FoundTime {
+                offset: frame.offset,
+                timestamp: frame.timestamp,
                 epoch: batch.head.facts.leader_epoch,
             }));
         }

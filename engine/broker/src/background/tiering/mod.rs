@@ -71,9 +71,9 @@ impl Tiers {
 
     pub(crate) fn add_handlers(&self, handlers: &mut Handlers) {
         self.store.add_handlers(handlers);
-        handlers.add(&self.ctx, async |ctx, _, it: CommitTier| {
+        handlers.add(&self.ctx, async |ctx, _, request: CommitTier| {
             ctx.metadata
-                .commit_tier(it.partition, it.leader_epoch, it.tier)
+                .commit_tier(request.partition, request.leader_epoch, request.tier)
                 .await
                 .map_err(commit_rejection)
         });
@@ -91,14 +91,14 @@ impl Tiers {
             .metadata
             .state()
             .tier(key)
-            .filter(|it| !it.log.is_empty())
+            .filter(|tier| !tier.log.is_empty())
             .cloned()
     }
 
     /// The log start offset that clients see.
     pub fn log_start(&self, key: TopicIdPartition, local_start: Offset) -> Offset {
         self.tier(key)
-            .map_or(local_start, |it| it.log.start.min(local_start))
+            .map_or(local_start, |tier| tier.log.start.min(local_start))
     }
 
     /// Like [`Tiers::log_start`], for any replica of a tiered topic.
@@ -111,15 +111,17 @@ impl Tiers {
             return Some(self.log_start(partition.key(), local_start));
         }
         let state = self.ctx.metadata.state();
-        let log = state.tier(partition.key()).map(|it| &it.log);
-        let start = log.map_or(Offset::ZERO, |it| it.start.min(local_start));
-        (start == local_start || log.is_some_and(|it| !it.is_empty())).then_some(start)
+        let log = state.tier(partition.key()).map(|tier| &tier.log);
+        let start = log.map_or(Offset::ZERO, |log| log.start.min(local_start));
+        (start == local_start || log.is_some_and(|log| !log.is_empty())).then_some(start)
     }
 
     /// Like [`highwater_log::Log::epoch_at`], also for tiered records.
     pub fn epoch_at(&self, partition: &Partition, offset: Offset) -> Option<LeaderEpoch> {
-        let tier = self.tier(partition.key()).filter(|it| offset < it.log.end);
-        tier.and_then(|it| it.log.epoch_at(offset))
+        let tier = self
+            .tier(partition.key())
+            .filter(|tier| offset < tier.log.end);
+        tier.and_then(|tier| tier.log.epoch_at(offset))
             .or_else(|| partition.with_log(|log| log.epochs().epoch_at(offset)))
     }
 
@@ -191,7 +193,7 @@ impl Tiers {
     ) -> Option<TierRead<'a>> {
         // The local start never passes the end of a tier that is read after it.
         let (key, local) = (partition.key(), partition.offsets());
-        let tier = self.tier(key).filter(|it| it.log.start < local.start)?;
+        let tier = self.tier(key).filter(|tier| tier.log.start < local.start)?;
         Some(TierRead {
             tiers: self,
             key,
@@ -286,6 +288,6 @@ impl Tiers {
         ctx.metadata
             .state()
             .tier(partition)
-            .is_some_and(|it| **it == request.tier)
+            .is_some_and(|tier| **tier == request.tier)
     }
 }

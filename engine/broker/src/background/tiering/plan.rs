@@ -23,7 +23,7 @@ impl LocalLog {
     /// no larger than those of an untiered log.
     pub(super) fn next_upload(&self, tier: &RemoteLog) -> Option<Range<Offset>> {
         let from = tier.end.max(self.start);
-        let segment = self.segments.iter().find(|it| it.end > from)?;
+        let segment = self.segments.iter().find(|segment| segment.end > from)?;
         let offsets = from..segment.end.min(self.stable_end);
         let is_due = segment.sealed && segment.end <= self.stable_end
             || self.size_of(offsets.clone()) >= UPLOAD_BYTES_MIN;
@@ -32,14 +32,14 @@ impl LocalLog {
 
     /// The size of `offsets` on disk, assuming that the records of a segment have equal sizes.
     pub(super) fn size_of(&self, offsets: Range<Offset>) -> u64 {
-        let share = |it: &SegmentInfo| {
+        let share = |segment: &SegmentInfo| {
             let count = offsets
                 .end
-                .min(it.end)
+                .min(segment.end)
                 .0
-                .saturating_sub(offsets.start.max(it.start).0);
-            (u128::from(size(it)) * u128::from(count) / u128::from(it.end.since(it.start).max(1)))
-                as u64
+                .saturating_sub(offsets.start.max(segment.start).0);
+            (u128::from(size(segment)) * u128::from(count)
+                / u128::from(segment.end.since(segment.start).max(1))) as u64
         };
         self.segments.iter().map(share).sum()
     }
@@ -89,7 +89,7 @@ mod tests {
             };
             let upload = local(stable_end).next_upload(&tier);
             assert_eq!(
-                upload.map(|it| it.start.0..it.end.0),
+                upload.map(|upload| upload.start.0..upload.end.0),
                 expected,
                 "{tier_end}, {stable_end}"
             );

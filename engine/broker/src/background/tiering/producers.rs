@@ -48,7 +48,7 @@ impl Tiers {
             .metadata
             .state()
             .partition_by_id(partition.key())
-            .filter(|it| partition.awaits_tier_producers(it))
+            .filter(|state| partition.awaits_tier_producers(state))
             .cloned()
     }
 
@@ -61,7 +61,7 @@ impl Tiers {
             let read = async {
                 match self
                     .tier(key)
-                    .and_then(|it| it.log.root)
+                    .and_then(|tier| tier.log.root)
                     .filter(|_| damaged_count < DAMAGED_READS_MAX)
                 {
                     Some(root) => Ok(self
@@ -80,7 +80,7 @@ impl Tiers {
                 }
                 Err(error) => {
                     damaged_count += u32::from(
-                        matches!(&error, RemoteError::Store(it) if matches!(it.kind, ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt)),
+                        matches!(&error, RemoteError::Store(cause) if matches!(cause.kind, ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt)),
                     );
                     self.store.report_for(Activity::Read, key, error);
                     self.ctx.runtime.sleep(RETRY_BACKOFF).await;

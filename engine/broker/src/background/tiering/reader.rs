@@ -61,7 +61,7 @@ impl Streams {
     pub(super) fn release_idle(&self, now: Duration) {
         self.0
             .lock()
-            .retain(|_, it| now < it.used_at + STREAM_LIFETIME.get());
+            .retain(|_, stream| now < stream.used_at + STREAM_LIFETIME.get());
     }
 }
 
@@ -84,11 +84,11 @@ impl TierRead<'_> {
     ) -> Result<(Bytes, Vec<AbortedTransaction>), Miss> {
         let max_bytes = max_bytes.min(READ_BYTES_MAX);
         let (chunk, table) = self.chunk_at(from)?;
-        let blocks = blocks_from(&table, from, max_bytes, |it| it.plain_len);
+        let blocks = blocks_from(&table, from, max_bytes, |block| block.plain_len);
         let unpacked = self.unpacked(chunk, blocks)?;
         let (mut parts, mut len, mut end) = (Vec::new(), 0, from);
-        let batches = unpacked.iter().flat_map(|it| self.batches(it));
-        for batch in batches.skip_while(|it| it.head.end_offset() <= from) {
+        let batches = unpacked.iter().flat_map(|block| self.batches(block));
+        for batch in batches.skip_while(|batch| batch.head.end_offset() <= from) {
             if len > 0 && (len + batch.bytes.len() > max_bytes || end >= self.local_start) {
                 break;
             }
@@ -97,8 +97,8 @@ impl TierRead<'_> {
         }
         let passed = blocks
             .iter()
-            .filter(|it| it.end <= end)
-            .map(|it| it.section.len as usize);
+            .filter(|block| block.end <= end)
+            .map(|block| block.section.len as usize);
         self.read_ahead(from, end, passed.sum(), Some(max_bytes));
         self.tiers.ctx.runtime.mark("tier.read");
         let aborted = table.aborted(from..end);
@@ -132,20 +132,20 @@ impl TierRead<'_> {
             _ => None,
         };
         // The form of a block is unknown until it is downloaded, so this loads what either read needs.
-        let first = blocks_from(&table, from, limits.max_bytes, |it| it.plain_len);
+        let first = blocks_from(&table, from, limits.max_bytes, |block| block.plain_len);
         let at = first[0].section.at;
         let stored = match cached(Part::Stored(at)) {
             Some(stored) => stored,
             None if cached(Part::Plain(at)).is_some() => return Ok(None),
-            None => (self.download(chunk, first.iter().map(|it| it.section))?).swap_remove(0),
+            None => (self.download(chunk, first.iter().map(|block| block.section))?).swap_remove(0),
         };
         if !is_encoded(&stored) {
             return Ok(None);
         }
         let len_max = limits.max_bytes + stored.len();
-        let blocks = blocks_from(&table, from, len_max, |it| it.section.len);
+        let blocks = blocks_from(&table, from, len_max, |block| block.section.len);
         let rest = blocks[1..].iter();
-        let rest = rest.map_while(|it| cached(Part::Stored(it.section.at)));
+        let rest = rest.map_while(|block| cached(Part::Stored(block.section.at)));
         let stored: Vec<_> = [stored].into_iter().chain(rest).collect();
         let len = stored.iter().map(Bytes::len).sum();
         let mut selector = BatchSelector::new(self.seed(), from..self.local_start, limits, len);
@@ -158,12 +158,12 @@ impl TierRead<'_> {
             return Ok(None);
         };
         let mut aborted = Vec::new();
-        if let Some(end) = batches.last().map(|it| it.end_offset) {
-            let passed = blocks.iter().filter(|it| it.end <= end);
+        if let Some(end) = batches.last().map(|batch| batch.end_offset) {
+            let passed = blocks.iter().filter(|block| block.end <= end);
             self.read_ahead(
                 from,
                 end,
-                passed.map(|it| it.section.len as usize).sum(),
+                passed.map(|block| block.section.len as usize).sum(),
                 None,
             );
             self.tiers.ctx.runtime.mark("tier.read-encoded");
@@ -223,19 +223,19 @@ impl TierRead<'_> {
             && stream.ahead < self.local_start
             && let Ok((chunk, table)) = self.chunk_at(stream.ahead)
         {
-            let blocks = blocks_from(&table, stream.ahead, range_len, |it| it.section.len);
-            let _ = self.download(chunk, blocks.iter().map(|it| it.section));
+            let blocks = blocks_from(&table, stream.ahead, range_len, |block| block.section.len);
+            let _ = self.download(chunk, blocks.iter().map(|block| block.section));
             stream.ahead = blocks[blocks.len() - 1].end;
             stream.ahead_len += blocks
                 .iter()
-                .map(|it| it.section.len as usize)
+                .map(|block| block.section.len as usize)
                 .sum::<usize>();
         }
         if let Some(max_bytes) = unpack_bytes
             && window > 0
             && count <= UNPACKING_STREAMS_MAX
             && let Ok((chunk, table)) = self.chunk_at(end)
-            && let blocks = blocks_from(&table, end, max_bytes, |it| it.plain_len)
+            && let blocks = blocks_from(&table, end, max_bytes, |block| block.plain_len)
             && blocks[0].plain_len as usize <= LARGE_BLOCK_BYTES
         {
             let _ = self.unpacked(chunk, blocks);
@@ -250,7 +250,7 @@ impl TierRead<'_> {
             let extents = &self.manifest(extent)?.extents;
             // The tier may end before the local start, until the uploader has filled the gap.
             extent = *extents
-                .get(extents.partition_point(|it| it.end <= offset))
+                .get(extents.partition_point(|child| child.end <= offset))
                 .ok_or(Miss::Failed)?;
         }
         Ok((extent, self.table(extent)?))
@@ -307,15 +307,20 @@ impl TierRead<'_> {
         };
         let (runtime, parts) = (
             self.tiers.ctx.runtime.clone(),
-            absent.iter().map(|it| Part::Stored(it.at)).collect(),
+            absent
+                .iter()
+                .map(|section| Part::Stored(section.at))
+                .collect(),
         );
         Err(loads.start((id, parts), self.reader, async move |store| {
             let bytes = store
                 .read_range(id, first.range().start..last.range().end)
                 .await?;
             // A slice would keep the whole response in memory.
-            let copy = move |it: &Section| {
-                Some(Value::Bytes(it.verified(&bytes, first.at)?.to_vec().into()))
+            let copy = move |section: &Section| {
+                Some(Value::Bytes(
+                    section.verified(&bytes, first.at)?.to_vec().into(),
+                ))
             };
             Ok(runtime
                 .compute(move || absent.iter().map(copy).collect())
@@ -347,7 +352,7 @@ impl TierRead<'_> {
     }
 
     fn start_unpacking(&self, chunk: Extent, blocks: &[Block]) -> Miss {
-        let stored = match self.download(chunk, blocks.iter().map(|it| it.section)) {
+        let stored = match self.download(chunk, blocks.iter().map(|block| block.section)) {
             Ok(stored) => Vec::from_iter(blocks.iter().copied().zip(stored)),
             Err(miss) => return miss,
         };
@@ -355,7 +360,7 @@ impl TierRead<'_> {
             self.tiers.ctx.runtime.clone(),
             stored
                 .iter()
-                .map(|it| Part::Plain(it.0.section.at))
+                .map(|entry| Part::Plain(entry.0.section.at))
                 .collect(),
         );
         self.tiers.loads.start(
@@ -393,13 +398,13 @@ fn blocks_from(
     len_of: fn(&Block) -> u32,
 ) -> &[Block] {
     let (blocks, mut len) = (
-        &table.blocks[table.blocks.partition_point(|it| it.end <= offset)..],
+        &table.blocks[table.blocks.partition_point(|block| block.end <= offset)..],
         0,
     );
     let count = blocks
         .iter()
-        .take_while(|it| {
-            len += len_of(it) as usize;
+        .take_while(|block| {
+            len += len_of(block) as usize;
             len <= len_max
         })
         .count();

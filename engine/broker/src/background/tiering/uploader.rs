@@ -80,13 +80,15 @@ impl PartitionJob for Uploader {
             self.tiers.streams.release_idle(now);
         }
         let catalog = self.ctx.catalog();
-        let tiered = catalog.topics().filter(|it| it.settings.tiering.is_some());
+        let tiered = catalog
+            .topics()
+            .filter(|topic| topic.settings.tiering.is_some());
         let work = tiered
-            .flat_map(|it| it.online_partitions())
-            .filter_map(|it| self.due_work(it));
+            .flat_map(|topic| topic.online_partitions())
+            .filter_map(|partition| self.due_work(partition));
         let lags = work
-            .filter(|it| it.upload.is_some())
-            .map(|it| it.local.size_of(it.tier.log.end..it.local.stable_end));
+            .filter(|work| work.upload.is_some())
+            .map(|work| work.local.size_of(work.tier.log.end..work.local.stable_end));
         self.tiers.store.counters.upload_lag_bytes.set(lags.sum());
     }
 
@@ -255,7 +257,7 @@ impl Uploader {
             .ctx
             .frontends
             .next_indexed_offset(id.0, from)
-            .is_some_and(|it| it < offsets.end);
+            .is_some_and(|indexed| indexed < offsets.end);
         let Some(mut chunk) = source.build(offsets, is_indexed).await? else {
             return Ok(None);
         };

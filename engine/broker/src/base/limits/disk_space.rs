@@ -179,7 +179,12 @@ impl DiskSpace {
 
     /// Measures the volume, and logs when Produce stops or resumes.
     pub(crate) fn check(&self) {
-        let Ok(volume) = self.runtime.disk().measure().map(|it| self.with_demand(it)) else {
+        let Ok(volume) = self
+            .runtime
+            .disk()
+            .measure()
+            .map(|volume| self.with_demand(volume))
+        else {
             return;
         };
         let appended = self.appended_bytes.load(Ordering::Relaxed);
@@ -281,7 +286,7 @@ mod tests {
                 free_bytes: free_mib << 20,
                 ..Volume::UNLIMITED
             };
-            stopped = first_stopped(volume, |class| stopped.is_some_and(|it| it <= class));
+            stopped = first_stopped(volume, |class| stopped.is_some_and(|first| first <= class));
             stopped
         });
         let [cleanup, replication, records, optional] = [

@@ -364,7 +364,10 @@ impl State {
     /// The reservations of the largest holder, oldest first.
     fn of_largest(&self) -> impl Iterator<Item = (&Key, &Entry)> {
         let largest = self.usage.largest().into_iter();
-        largest.flat_map(|(it, _)| self.entries.range((it.clone(), 0)..=(it.clone(), u64::MAX)))
+        largest.flat_map(|(owner, _)| {
+            self.entries
+                .range((owner.clone(), 0)..=(owner.clone(), u64::MAX))
+        })
     }
 
     fn headroom_left(&self, principal: &Principal, limit: usize) -> usize {
@@ -378,7 +381,7 @@ impl State {
         let excess = self.usage.used().checked_sub(bytes)?;
         let (key, _) = self.of_largest().nth(1)?;
         self.of_largest()
-            .all(|(_, it)| excess > it.bytes)
+            .all(|(_, entry)| excess > entry.bytes)
             .then(|| key.clone())
     }
 
@@ -387,7 +390,7 @@ impl State {
         plant!("headroom-missing" => return None);
         let (now, (largest, held)) = (config.runtime.mono(), self.usage.largest()?);
         let is_dominant = held > self.usage.used() / 2;
-        let is_unfair = is_dominant && waiter.is_some_and(|it| it != largest);
+        let is_unfair = is_dominant && waiter.is_some_and(|waiter| waiter != largest);
         // Thousands of connections may be waiting.
         if self.searched_at[usize::from(is_unfair)]
             .is_some_and(|at| now < at + MemoryPool::RETRY_INTERVAL)

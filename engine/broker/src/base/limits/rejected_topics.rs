@@ -24,9 +24,10 @@ impl RejectedTopics {
     ) {
         if topics
             .iter()
-            .all(|it| it.creator.is_none() && state.is_required_topic(&it.name))
-            && let Some(NewTopic { name, .. }) =
-                topics.iter().find(|it| state.topic(&it.name).is_none())
+            .all(|topic| topic.creator.is_none() && state.is_required_topic(&topic.name))
+            && let Some(NewTopic { name, .. }) = topics
+                .iter()
+                .find(|topic| state.topic(&topic.name).is_none())
         {
             let previous = self
                 .0

@@ -258,7 +258,7 @@ mod tests {
     fn fill(all: &RequestMemory, protocol: Protocol, len: usize) -> Vec<Sender> {
         let senders = (0..1_000).map(|_| Sender::new("a", protocol, len));
         senders
-            .map_while(|mut it| it.is_read(all, len / 2).then_some(it))
+            .map_while(|mut sender| sender.is_read(all, len / 2).then_some(sender))
             .collect()
     }
 
@@ -282,7 +282,11 @@ mod tests {
         let producers = fill(&all, Protocol::Kafka, MIB);
         let large = fill(&all, Protocol::Kafka, 100 * MIB);
         assert_eq!([devices.len(), producers.len(), large.len()], [32, 2, 1]);
-        assert!(devices.iter_mut().all(|it| it.is_read(&all, MIB - 1)));
+        assert!(
+            devices
+                .iter_mut()
+                .all(|sender| sender.is_read(&all, MIB - 1))
+        );
         assert!(Sender::new("b", Protocol::Mqtt, MIB).is_read(&all, MIB / 2));
         drop((devices, producers, large));
         assert_eq!(
@@ -301,7 +305,11 @@ mod tests {
         for len in [MIB, 100 * MIB] {
             let mut stalled =
                 Vec::from_iter((0..500).map(|_| Sender::new("a", Protocol::Kafka, len)));
-            assert!(stalled.iter_mut().all(|it| it.is_read(&all, FIRST_BYTES)));
+            assert!(
+                stalled
+                    .iter_mut()
+                    .all(|sender| sender.is_read(&all, FIRST_BYTES))
+            );
             assert!(Sender::new("a", Protocol::Kafka, len).is_read(&all, len - 1));
         }
     }
@@ -312,11 +320,11 @@ mod tests {
         let mut senders =
             Vec::from_iter((0..200).map(|_| (Sender::new("a", Protocol::Mqtt, MIB), 0)));
         for _ in 0..10 * MIB / FIRST_BYTES {
-            senders.retain_mut(|(it, arrived)| {
-                *arrived += FIRST_BYTES * usize::from(it.is_read(&all, *arrived));
+            senders.retain_mut(|(sender, arrived)| {
+                *arrived += FIRST_BYTES * usize::from(sender.is_read(&all, *arrived));
                 *arrived < MIB
             });
-            assert!(senders.iter().map(|it| it.1).sum::<usize>() <= 40 * MIB);
+            assert!(senders.iter().map(|entry| entry.1).sum::<usize>() <= 40 * MIB);
         }
         assert!(senders.is_empty());
     }
@@ -325,8 +333,8 @@ mod tests {
     fn pending_requests_pause_only_their_own_principal() {
         let (_, all) = memory();
         let mut senders = fill(&all, Protocol::Mqtt, MIB);
-        for it in &mut senders {
-            it.request.complete(&all, &it.holder, MIB + MIB / 8);
+        for sender in &mut senders {
+            sender.request.complete(&all, &sender.holder, MIB + MIB / 8);
         }
         let reads = |user| Sender::new(user, Protocol::Mqtt, MIB).is_read(&all, FIRST_BYTES);
         assert_eq!(["a", "b"].map(reads), [false, true]);

@@ -69,8 +69,8 @@ impl RetentionBudget {
             state.budget_setting(*id).or(default).unwrap_or(u64::MAX)
         };
         let partitions = keys.filter_map(|key| state.partition_by_id(key));
-        let majorities =
-            partitions.filter_map(|it| majority_limit(it.replicas.iter().map(budget_of)));
+        let majorities = partitions
+            .filter_map(|partition| majority_limit(partition.replicas.iter().map(budget_of)));
         majorities.fold(own, u64::max)
     }
 
@@ -127,7 +127,7 @@ impl RetentionBudget {
     ) {
         let reports = replicas
             .into_iter()
-            .map(|it| ((it.partition, follower), (it, now)));
+            .map(|report| ((report.partition, follower), (report, now)));
         self.state.lock().reports.extend(reports);
         self.wake();
     }

@@ -54,7 +54,9 @@ pub struct ForeignNodes {
 impl ForeignNodes {
     /// Whether one of them has this cluster's id, and thus uses the same objects.
     pub(crate) fn has_same_cluster_id(&self) -> bool {
-        self.nodes.values().any(|it| *it != Conflict::OtherId)
+        self.nodes
+            .values()
+            .any(|conflict| *conflict != Conflict::OtherId)
     }
 }
 
@@ -87,7 +89,9 @@ pub async fn occupant_of(runtime: &Runtime, address: &str, recovered: &MetadataS
     let hello = exchange_hellos(runtime, &me, &mut input, &mut output);
     match timeout(runtime, HELLO_TIMEOUT, hello).await.flatten() {
         None => Occupant::Unidentified,
-        Some(it) if it.cluster != own && it.cluster >> 32 == own >> 32 => Occupant::OldNode,
+        Some(other) if other.cluster != own && other.cluster >> 32 == own >> 32 => {
+            Occupant::OldNode
+        }
         Some(_) => Occupant::Harmless,
     }
 }

@@ -356,7 +356,11 @@ impl Peers {
 
     /// The shared connection to `to`; opens a new one if the last has closed.
     fn wire(&self, to: BrokerId) -> Result<Arc<Wire>, PeerError> {
-        if let Some(address) = self.routing.as_ref().and_then(|it| it.direct.address(to)) {
+        if let Some(address) = self
+            .routing
+            .as_ref()
+            .and_then(|routing| routing.direct.address(to))
+        {
             self.set_address(to, &address);
         }
         let mut nodes = self.nodes.lock();

@@ -82,7 +82,9 @@ pub(crate) async fn serve<S: Service>(
     service: Arc<S>,
     monitor: LimitMonitor,
 ) {
-    let files = runtime.limits().map_or(u64::MAX, |it| it.open_files_max);
+    let files = runtime
+        .limits()
+        .map_or(u64::MAX, |limits| limits.open_files_max);
     let door = Rc::new(Acceptor {
         handshakes_max: (files / FILES_PER_HANDSHAKE).clamp(HANDSHAKES_MIN, HANDSHAKES_MAX),
         runtime: runtime.clone(),

@@ -71,7 +71,7 @@ fn a_hit_continues_up_to_its_size_or_a_gap() {
     }
     for (bytes_max, count) in [(2, 2), (9, 3)] {
         assert!(
-            matches!(cache.look_up(SOURCE, Offset(0), bytes_max, None), Lookup::Hit(it) if it.len() == count)
+            matches!(cache.look_up(SOURCE, Offset(0), bytes_max, None), Lookup::Hit(hit) if hit.len() == count)
         );
     }
 }

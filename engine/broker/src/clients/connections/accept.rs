@@ -58,7 +58,7 @@ impl Connections {
         serve: impl Fn(Reader, Writer, Accepted, Arc<ClientConnection>) -> F + Clone + 'static,
     ) {
         let tls = listener.tls.as_ref();
-        if tls.is_some_and(|it| it.truststore.is_some()) || listener.security.has_sasl() {
+        if tls.is_some_and(|tls| tls.truststore.is_some()) || listener.security.has_sasl() {
             self.has_logins.store(true, Ordering::Relaxed);
         }
         let handshake_log = Rc::new(LogLimiter::default());

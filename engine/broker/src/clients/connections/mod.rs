@@ -51,7 +51,7 @@ impl Connections {
         let descriptors = ctx
             .runtime
             .limits()
-            .map_or(u64::MAX, |it| it.connections_max);
+            .map_or(u64::MAX, |limits| limits.connections_max);
         let registry = Registry::new(ctx.limit_monitor.memory());
         Arc::new(Self {
             ctx: Arc::clone(ctx),
@@ -140,7 +140,7 @@ impl Connections {
         let (mut cursor, mut count) = (None, 0);
         loop {
             let (page, next) = self.page(cursor, user);
-            for connection in page.iter().filter(|it| matches(&it.info())) {
+            for connection in page.iter().filter(|connection| matches(&connection.info())) {
                 count += u64::from(self.registry.lock().close(connection, reason));
             }
             if next.is_none() {
@@ -159,7 +159,7 @@ impl Connections {
             .close_matching(user, CloseReason::CredentialRevoked, &is_revoked)
             .await;
         if count > 0 {
-            let owner = user.map(|it| format!(" of {it}")).unwrap_or_default();
+            let owner = user.map(|user| format!(" of {user}")).unwrap_or_default();
             info!(
                 self.ctx.runtime,
                 "closed {count} connections{owner}: their password was changed or deleted, or the \
@@ -195,8 +195,10 @@ impl Connections {
     /// Whether an MQTT client is connected. One whose CONNECT was rejected has no client id.
     pub(crate) fn has_mqtt_clients(&self) -> bool {
         let registry = self.registry.lock();
-        let mut clients = registry.after(None, None).map(|it| it.info());
-        clients.any(|it| it.protocol == Protocol::Mqtt && it.client_id.is_some())
+        let mut clients = registry
+            .after(None, None)
+            .map(|connection| connection.info());
+        clients.any(|client| client.protocol == Protocol::Mqtt && client.client_id.is_some())
     }
 
     /// The number of open client connections.

@@ -98,7 +98,7 @@ impl Registry {
         connection: &ClientConnection,
         bytes: usize,
     ) -> Option<LimitExceeded> {
-        let key = Some(connection.key()).filter(|it| self.entries.contains_key(it))?;
+        let key = Some(connection.key()).filter(|key| self.entries.contains_key(key))?;
         self.set_input(key, bytes);
         self.shrink_input()
     }
@@ -230,18 +230,18 @@ impl Registry {
     ) -> impl Iterator<Item = &Arc<ClientConnection>> {
         // Addresses sort before users.
         let first = (user.cloned().unwrap_or_else(|| Principal::user("")), 0);
-        let start = cursor.filter(|it| *it > first).unwrap_or(first);
+        let start = cursor.filter(|cursor| *cursor > first).unwrap_or(first);
         let rest = self
             .entries
             .range((Bound::Excluded(start), Bound::Unbounded));
-        rest.take_while(move |((owner, _), _)| user.is_none_or(|it| it == owner))
-            .map(|(_, it)| it)
+        rest.take_while(move |((owner, _), _)| user.is_none_or(|user| user == owner))
+            .map(|(_, connection)| connection)
     }
 
     /// The connections of `principal`, the oldest first.
     fn of(&self, principal: &Principal) -> impl DoubleEndedIterator<Item = &Arc<ClientConnection>> {
         let own = (principal.clone(), 0)..=(principal.clone(), u64::MAX);
-        self.entries.range(own).map(|(_, it)| it)
+        self.entries.range(own).map(|(_, connection)| connection)
     }
 
     fn insert(&mut self, connection: &Arc<ClientConnection>) {

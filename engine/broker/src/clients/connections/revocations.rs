@@ -60,7 +60,10 @@ impl Revocations {
     /// The credentials of `who`, for something that outlives its connection.
     #[must_use]
     pub fn store(&self, who: &Identity) -> StoredLogin {
-        let listener = who.interface.as_ref().map(|it| Arc::clone(&it.listener));
+        let listener = who
+            .interface
+            .as_ref()
+            .map(|interface| Arc::clone(&interface.listener));
         StoredLogin {
             deletion_count: who.credential.map(|_| who.deletion_count),
             password: who
@@ -82,7 +85,7 @@ impl Revocations {
             let state = metadata.state();
             state
                 .users()
-                .is_some_and(|it| it.is_deleted_since(user, count))
+                .is_some_and(|users| users.is_deleted_since(user, count))
         };
         let is_changed = |tag| metadata.tagged_status(user, tag) == CredentialStatus::Revoked;
         login.deletion_count.is_some_and(is_deleted)

@@ -63,7 +63,7 @@ impl<K: Copy + Ord> Buckets<K> {
     /// Removes the unused buckets that are full, which loses nothing. If too many are left, removes
     /// those that are closest to full.
     fn evict(&mut self, now: Duration) {
-        let unused = self.buckets.iter().filter(|(_, it)| it.is_unused());
+        let unused = self.buckets.iter().filter(|(_, bucket)| bucket.is_unused());
         let mut unused: Vec<(Duration, K)> = unused
             .map(|(key, bucket)| (bucket.lock().time_until_full(now), *key))
             .collect();

@@ -97,7 +97,7 @@ impl ClientQuotas {
         KEYS.into_iter().zip(
             self.throttled_us
                 .iter()
-                .map(|it| Duration::from_micros(it.get())),
+                .map(|counter| Duration::from_micros(counter.get())),
         )
     }
 
@@ -110,7 +110,7 @@ impl ClientQuotas {
     pub(super) fn count_pause(&self, key: QuotaKey, pause: Duration) {
         let at = KEYS
             .iter()
-            .position(|it| *it == key)
+            .position(|candidate| *candidate == key)
             .expect("a client quota");
         self.throttled_us[at].add(pause.as_micros() as u64);
     }

@@ -57,7 +57,7 @@ impl<'a> StateQuota<'a> {
             WritePriority::High => DEBT_MAX,
         };
         self.bucket()
-            .is_none_or(|it| it.lock().delay(self.quotas.runtime.mono()) <= debt_max)
+            .is_none_or(|bucket| bucket.lock().delay(self.quotas.runtime.mono()) <= debt_max)
     }
 
     /// Waits for [`StateQuota::allows`]. Returns `false` after about `limit`.

@@ -55,7 +55,11 @@ impl Throttle {
             self.0 = None;
             return false;
         }
-        if self.0.as_ref().is_none_or(|it| it.client() != client) {
+        if self
+            .0
+            .as_ref()
+            .is_none_or(|current| current.client() != client)
+        {
             self.0 = Some(Box::new(Binding {
                 key,
                 user: client.user.into(),
@@ -94,7 +98,7 @@ impl Throttle {
         if self
             .0
             .as_ref()
-            .is_none_or(|it| it.key == QuotaKey::ConsumerByteRate)
+            .is_none_or(|current| current.key == QuotaKey::ConsumerByteRate)
         {
             return Duration::ZERO;
         }

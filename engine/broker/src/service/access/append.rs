@@ -115,19 +115,20 @@ fn append_with_space(
         batch.stamp_append_time(now_ms);
     }
     let routed_in = routing_epoch::of_batch(batch.bytes());
-    let is_routed = || routed_in.is_none_or(|it| it == routing_epoch::current(broker));
+    let is_routed = || routed_in.is_none_or(|epoch| epoch == routing_epoch::current(broker));
     let producer = sender.zip(batch.facts().producer);
     let mut uncharged = None;
     let mut is_admitted = |log: &Log| {
-        uncharged = producer.filter(|(sender, it)| {
-            log.producers().get(it.id).is_none() && charge_producer(broker, sender, it.id).is_err()
+        uncharged = producer.filter(|(sender, producer)| {
+            log.producers().get(producer.id).is_none()
+                && charge_producer(broker, sender, producer.id).is_err()
         });
         uncharged.is_none() && is_routed()
     };
     let mut appended = partition.append_if(batch, original, acks, now_ms, &mut is_admitted);
     if let Some((sender, producer)) = uncharged {
         admit_producer(broker, sender, producer.id)
-            .map_err(|it| AppendRejection::TooManyProducers(Box::new(it)))?;
+            .map_err(|exceeded| AppendRejection::TooManyProducers(Box::new(exceeded)))?;
         appended = partition.append_if(batch, None, acks, now_ms, &mut |_| is_routed());
     }
     match appended {
@@ -186,7 +187,7 @@ pub(super) fn append_and_commit(
     let fenced = batch.facts().producer.filter(|_| {
         matches!(appended, Some(Err(_)))
             && routing_epoch::of_batch(batch.bytes())
-                .is_some_and(|it| it < routing_epoch::current(broker))
+                .is_some_and(|epoch| epoch < routing_epoch::current(broker))
     });
     let broker = Arc::clone(broker);
     async move {

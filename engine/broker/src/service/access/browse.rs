@@ -147,12 +147,12 @@ impl Router {
             .broker
             .tiers
             .tier(partition)
-            .filter(|it| (it.log.start..it.log.end).contains(&from))?;
+            .filter(|tier| (tier.log.start..tier.log.end).contains(&from))?;
         let local = self
             .broker
             .catalog()
             .with_key(partition)
-            .and_then(|it| it.replica_reader(None).watermarks().ok());
+            .and_then(|replica| replica.replica_reader(None).watermarks().ok());
         let start = match local {
             Some(watermarks) => watermarks.offsets.start,
             None => Box::pin(self.local_start(partition, LOCAL_START_TIMEOUT))
@@ -283,7 +283,7 @@ pub(crate) async fn handle_seek(broker: &Arc<Broker>, query: SeekQuery) -> Respo
         Some((replica, result))
     };
     let mut lookups = stream::iter(&query.partitions)
-        .map(|it| look_up(*it))
+        .map(|partition| look_up(*partition))
         .buffered(CONCURRENT_LOOKUPS);
     while let Some(found) = lookups.next().await {
         let (replica, mut result) = found.unzip();
@@ -329,7 +329,7 @@ async fn resolve(broker: &Broker, replica: &Partition, target: SeekTarget) -> Op
                 .find_time(replica, Some(time), found.ok()?, None)
                 .await
                 .ok()?
-                .map_or(offsets.last_stable, |it| it.offset)
+                .map_or(offsets.last_stable, |found| found.offset)
         }
     };
     Some(SeekResult {

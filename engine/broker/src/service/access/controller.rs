@@ -67,7 +67,7 @@ async fn request_topics(broker: &Arc<Broker>, wanted: &[NewTopic]) {
         partitions: topic.partitions.try_into().ok(),
         replication: topic.replication.try_into().ok(),
         configs: topic.configs.clone(),
-        creator: (topic.creator.as_ref()).and_then(|it| Some(it.user_name()?.to_owned())),
+        creator: (topic.creator.as_ref()).and_then(|creator| Some(creator.user_name()?.to_owned())),
     });
     let count = topics.len();
     let reply = if broker.is_alone() || broker.metadata().is_controller() {

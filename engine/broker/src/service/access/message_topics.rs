@@ -74,5 +74,5 @@ pub fn on_produced(
     batch: &StagedBatch,
 ) {
     let frontends = &broker.ctx.frontends;
-    frontends.notify(|it| it.batch_produced(partition, base, batch));
+    frontends.notify(|frontend| frontend.batch_produced(partition, base, batch));
 }

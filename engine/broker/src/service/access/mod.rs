@@ -67,22 +67,28 @@ pub fn call_encoded(broker: &Broker, request: EncodedRequest) -> Pending<AnyResp
 
 /// Adds the handlers of the requests with which a [`Router`] appends and reads.
 pub(crate) fn add_handlers(broker: &Arc<Broker>, handlers: &mut Handlers) {
-    handlers.add(broker, async |broker, _, it: Append| {
-        handle_append(&broker, it.partition, it.batch, it.uses_reserve).await
+    handlers.add(broker, async |broker, _, request: Append| {
+        handle_append(
+            &broker,
+            request.partition,
+            request.batch,
+            request.uses_reserve,
+        )
+        .await
     });
-    handlers.add(broker, async |broker, _, it: AppendOnce| {
-        handle_append_once(&broker, it.partition, it.batch).await
+    handlers.add(broker, async |broker, _, request: AppendOnce| {
+        handle_append_once(&broker, request.partition, request.batch).await
     });
-    handlers.add(broker, async |broker, _, it: SeekQuery| {
-        handle_seek(&broker, it).await
+    handlers.add(broker, async |broker, _, request: SeekQuery| {
+        handle_seek(&broker, request).await
     });
-    handlers.add(broker, async |broker, _, it: Read| {
-        handle_read(&broker, it).await
+    handlers.add(broker, async |broker, _, request: Read| {
+        handle_read(&broker, request).await
     });
     handlers.add(broker, async |broker, _, CommittedEnd(partition)| {
         handle_committed_end(&broker, partition).await
     });
-    handlers.add(broker, async |broker, _, it: NextSequence| {
-        handle_next_sequence(&broker, it.partition, it.producer).await
+    handlers.add(broker, async |broker, _, request: NextSequence| {
+        handle_next_sequence(&broker, request.partition, request.producer).await
     });
 }

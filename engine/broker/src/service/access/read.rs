@@ -266,7 +266,9 @@ impl Router {
     /// instead, because [`Router::read`] stops there. After `None`, retry with a backoff.
     pub async fn committed_end(&self, partition: TopicIdPartition) -> Option<Offset> {
         let cache = &self.broker.ctx.read_cache;
-        let cached_end = self.cache_source(partition).and_then(|it| cache.end(it));
+        let cached_end = self
+            .cache_source(partition)
+            .and_then(|source| cache.end(source));
         let call = CommittedEnd(partition);
         let (end, epoch) = self
             .call_leader(partition, call, RESPONSE_TIMEOUT)
@@ -355,7 +357,8 @@ pub(super) async fn read_any(
         Ok(bytes) => return Ok(bytes),
         Err(error) => broker.tiers.redirect(replica, from, error, None)?,
     };
-    let (bytes, aborted) = Box::pin(tier.wait_for(|it| it.read(from, bytes_max as usize))).await?;
+    let (bytes, aborted) =
+        Box::pin(tier.wait_for(|tier| tier.read(from, bytes_max as usize))).await?;
     Ok(match isolation {
         Isolation::ReadCommitted => without_aborted(bytes, tier.seed(), &aborted),
         Isolation::ReadUncommitted => bytes,
@@ -409,9 +412,12 @@ fn without_aborted(bytes: Bytes, seed: CrcSeed, aborted: &[AbortedTransaction]) 
     if aborted.is_empty() {
         return bytes;
     }
-    let by_marker = aborted
-        .iter()
-        .map(|it| ((it.producer, it.marker_offset), it.first_offset));
+    let by_marker = aborted.iter().map(|transaction| {
+        (
+            (transaction.producer, transaction.marker_offset),
+            transaction.first_offset,
+        )
+    });
     let by_marker: BTreeMap<_, _> = by_marker.collect();
     let is_aborted = |head: &BatchHead| {
         head.facts.transactional_producer().is_some_and(|producer| {
@@ -499,7 +505,7 @@ pub(super) async fn await_final_end(
     let (end, _) = await_committed_end(broker, replica, Some(epoch)).await?;
     let (runtime, deadline) = (broker.runtime(), broker.runtime().mono() + COMMIT_TIMEOUT);
     while runtime.mono() < deadline {
-        let may_diverge = replica.with_leader_state(|it| it.may_have_diverged_successor(end));
+        let may_diverge = replica.with_leader_state(|state| state.may_have_diverged_successor(end));
         // The leader epoch is checked last, so `may_diverge` cannot be from a later one.
         (replica.leader_reader(Some(epoch)).watermarks()).map_err(PeerRejection::unavailable)?;
         if epoch == LeaderEpoch(0) || may_diverge == Some(false) {

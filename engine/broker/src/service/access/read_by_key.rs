@@ -56,7 +56,7 @@ pub fn read_by_key<'a>(
             ReadPlan::Offsets(file, offsets) => {
                 broker.runtime().mark("key-index.read");
                 let [first, end] =
-                    [from, limit].map(|bound| offsets.partition_point(|it| *it < bound));
+                    [from, limit].map(|bound| offsets.partition_point(|offset| *offset < bound));
                 let unread = reader.read_offsets(file, &offsets[first..end]).await;
                 unread.unwrap_or(file.end.min(limit))
             }
@@ -88,12 +88,14 @@ async fn plan_tiered(
     let tier = broker
         .tiers
         .begin_read(replica, None)
-        .filter(|it| it.offsets.start <= from)?;
+        .filter(|tier| tier.offsets.start <= from)?;
     broker.runtime().mark("tier.read-by-key");
-    Some(match tier.wait_for(|it| it.key_index(from)).await.ok()? {
-        Ok(index) => broker.key_index.plan_in_chunk(index, from, filter).await,
-        Err(end) => ReadPlan::Scan(from..end),
-    })
+    Some(
+        match tier.wait_for(|tier| tier.key_index(from)).await.ok()? {
+            Ok(index) => broker.key_index.plan_in_chunk(index, from, filter).await,
+            Err(end) => ReadPlan::Scan(from..end),
+        },
+    )
 }
 
 /// The state of one call.
@@ -122,8 +124,8 @@ impl Reader<'_> {
             };
             cached_len += block.memory_len();
             let covered;
-            (covered, rest) = rest.split_at(rest.partition_point(|it| block.covers(*it)));
-            for frame in covered.iter().filter_map(|it| block.frame(*it)) {
+            (covered, rest) = rest.split_at(rest.partition_point(|offset| block.covers(*offset)));
+            for frame in covered.iter().filter_map(|offset| block.frame(*offset)) {
                 self.frames.extend_from_slice(frame);
             }
         }
@@ -137,7 +139,8 @@ impl Reader<'_> {
                 break;
             };
             for (frame, bytes) in records.frames_with_bytes() {
-                if range.contains(&frame.offset) && frame.key.is_some_and(|it| filter.may_match(it))
+                if range.contains(&frame.offset)
+                    && frame.key.is_some_and(|key| filter.may_match(key))
                 {
                     self.frames.extend_from_slice(bytes);
                 }

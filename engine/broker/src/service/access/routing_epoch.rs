@@ -62,7 +62,9 @@ pub async fn fenced_end(
     let (replica, leader_epoch) = leading_replica(broker, key)?;
     let end = await_final_end(broker, &replica, leader_epoch).await?;
     let topic = broker.catalog().with_id(key.topic).cloned();
-    if broker.is_alone() && topic.is_some_and(|it| it.settings.durability != Durability::Fsync) {
+    if broker.is_alone()
+        && topic.is_some_and(|topic| topic.settings.durability != Durability::Fsync)
+    {
         // The metadata keeps `end` through a power loss, and subscribers wait until they reach it.
         replica.sync_now().await;
     }
@@ -90,7 +92,9 @@ fn leading_replica(
     let replica = broker.catalog().with_key(key).cloned();
     let replica = replica.ok_or_else(|| PeerRejection::unavailable(NO_REPLICA))?;
     let state = broker.metadata().state();
-    let known = state.partition_by_id(key).map(|it| it.leader_epoch);
+    let known = state
+        .partition_by_id(key)
+        .map(|partition| partition.leader_epoch);
     let watermarks = replica
         .leader_reader(known.filter(|_| !broker.is_alone()))
         .watermarks();

@@ -116,7 +116,7 @@ fn next_sequence_in(replica: &Partition, producer: ProducerIdAndEpoch) -> i32 {
         let entry = log
             .producers()
             .get(producer.id)
-            .filter(|it| it.epoch == producer.epoch)?;
+            .filter(|entry| entry.epoch == producer.epoch)?;
         Some(entry.batches().last()?.last_sequence)
     });
     last.map_or(0, |last| last.wrapping_add(1) & i32::MAX)

@@ -301,7 +301,10 @@ impl WriterTask {
     /// Handles the response to the oldest batch. Returns whether the batch is committed.
     fn handle_response(&mut self, reply: Response<Append>) -> bool {
         let broker = &self.router.broker;
-        let was_first = self.in_flight.pop_front().is_some_and(|it| it.was_first);
+        let was_first = self
+            .in_flight
+            .pop_front()
+            .is_some_and(|batch| batch.was_first);
         match reply {
             Ok(AppendOutcome::Committed) => {
                 self.complete_oldest();
@@ -377,7 +380,7 @@ impl WriterTask {
         let catalog = broker.catalog();
         let topic = catalog
             .with_id(self.partition.topic)
-            .map_or("?", |it| &it.name);
+            .map_or("?", |topic| &topic.name);
         let partition = self.partition.partition;
         warn!(
             broker.runtime(),

@@ -63,7 +63,7 @@ mod tests {
     fn every_event_is_admitted_or_counted_and_a_flood_affects_only_its_principal() {
         let [ann, bob, eve] = ["ann", "bob", "eve"].map(Principal::user);
         let mut limiter = Limiter::new(2, 2);
-        let admitted = [&eve, &eve, &eve, &eve, &ann, &bob].map(|it| limiter.admit(it, 1));
+        let admitted = [&eve, &eve, &eve, &eve, &ann, &bob].map(|user| limiter.admit(user, 1));
         assert_eq!(admitted, [true, true, false, false, true, false]);
         assert_eq!(limiter.end_window(), [(Some(eve.clone()), 2), (None, 1)]);
         assert!(limiter.admit(&eve, 1));

@@ -71,8 +71,8 @@ impl<'a> Record<'a> {
     pub fn from_client(host: std::net::IpAddr, interface: Option<&'a Interface>) -> Self {
         Self {
             client_address: host.to_canonical().to_string(),
-            interface: interface.map_or("", |it| it.protocol.label()),
-            listener: interface.map_or("", |it| &it.listener),
+            interface: interface.map_or("", |interface| interface.protocol.label()),
+            listener: interface.map_or("", |interface| &interface.listener),
             ..Self::default()
         }
     }

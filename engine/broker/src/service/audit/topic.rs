@@ -90,7 +90,7 @@ impl TopicQueues {
         let queued = || {
             self.queues
                 .iter()
-                .map(|it| it.entries.lock().len())
+                .map(|queue| queue.entries.lock().len())
                 .sum::<usize>()
         };
         while let count @ 1.. = queued() {
@@ -158,7 +158,7 @@ async fn ensure_topic(broker: &Arc<Broker>) -> Option<TopicId> {
         if let Some(topic) = state.topic(AUDIT_TOPIC) {
             return Some(topic.id);
         }
-        let live = state.brokers().filter(|it| !it.fenced).count();
+        let live = state.brokers().filter(|broker| !broker.fenced).count();
         drop(state);
         let has_enough = broker.is_alone() || live >= replicas_max;
         if is_first && has_enough || runtime.mono() >= next_attempt {

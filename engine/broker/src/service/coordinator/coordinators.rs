@@ -167,7 +167,7 @@ impl<S: Service> Coordinators<S> {
                 // This broker's metadata may be stale, so direct the client to another broker.
                 let leader = partition
                     .leader
-                    .filter(|it| *it != broker.metadata().broker());
+                    .filter(|leader| *leader != broker.metadata().broker());
                 return leader.or_else(|| broker.likely_successor(partition));
             }
             let has_resigned =

@@ -165,7 +165,7 @@ impl<S: Service> Shard<S> {
             state.waiting.insert(token, sender);
             state.appended_len = 0;
             state.stored_len = 0;
-            state.is_over_quota = quota.is_some_and(|it| !it.allows(WritePriority::High));
+            state.is_over_quota = quota.is_some_and(|quota| !quota.allows(WritePriority::High));
             self.run(&mut state, event);
             state.is_over_quota = false;
             if let Some(quota) = quota {

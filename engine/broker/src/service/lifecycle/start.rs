@@ -356,7 +356,9 @@ async fn start_peers(
     let identity = Identity {
         node: me,
         incarnation: runtime.incarnation(),
-        secret: ClusterSecret::new(&Vec::from_iter(config.secrets.iter().map(|it| it.expose()))),
+        secret: ClusterSecret::new(&Vec::from_iter(
+            config.secrets.iter().map(|secret| secret.expose()),
+        )),
         cluster: Arc::default(),
         is_expected_member: dispatcher.expected_member_flag(),
     };

@@ -157,7 +157,7 @@ impl Security {
         let identity = self.identity(user, peer.ip()).via(interface);
         let mut super_users = self.settings.super_users.iter();
         if user.len() > USER_NAME_BYTES_MAX
-            || super_users.any(|it| it == identity.principal())
+            || super_users.any(|super_user| super_user == identity.principal())
             || self.users().credentials(user).next().is_some()
         {
             return None;
@@ -210,7 +210,8 @@ impl Security {
             }
             Err(error) => error,
         };
-        let user = Some(&*login.user).filter(|it| self.users().credentials(it).next().is_some());
+        let user =
+            Some(&*login.user).filter(|user| self.users().credentials(user).next().is_some());
         self.counters
             .count_failure(login.interface.protocol, Some(mechanism));
         let client = (login.peer.ip(), &login.interface);
@@ -296,7 +297,7 @@ impl Security {
             self.has_unknown_key.store(true, Ordering::Relaxed);
         }
         let token = verified?;
-        if acts_as.is_some_and(|it| it != token.user) {
+        if acts_as.is_some_and(|requested| requested != token.user) {
             return Err(SaslError::AuthorizationId);
         }
         login.token_key = Some(token.key);
@@ -307,7 +308,7 @@ impl Security {
     fn check_current(&self, user: &str, credential: &Credential) -> Result<(), SaslError> {
         let users = self.users();
         let current = users.credential(user, credential.hash());
-        match current.filter(|it| it.is_imported() == credential.is_imported()) {
+        match current.filter(|stored| stored.is_imported() == credential.is_imported()) {
             None => Err(SaslError::UnknownUser),
             Some(current) if current != credential => Err(SaslError::WrongPassword),
             Some(_) => Ok(()),

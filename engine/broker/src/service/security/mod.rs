@@ -87,8 +87,8 @@ impl Security {
     pub fn identity(&self, user: &str, host: IpAddr) -> Identity {
         let mut identity = Identity::new(user, host);
         let mut super_users = self.settings.super_users.iter();
-        identity.is_exempt =
-            !self.settings.has_authorizer || super_users.any(|it| it == identity.principal());
+        identity.is_exempt = !self.settings.has_authorizer
+            || super_users.any(|super_user| super_user == identity.principal());
         identity
     }
 

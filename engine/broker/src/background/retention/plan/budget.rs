@@ -113,7 +113,7 @@ impl BudgetPlanner {
             for report in leader
                 .reports
                 .iter()
-                .filter(|it| it.leader_epoch == replica.epoch)
+                .filter(|report| report.leader_epoch == replica.epoch)
             {
                 limits.delete_before = limits.delete_before.max(report.delete_before);
                 limits.warn_before = limits.warn_before.max(report.warn_before);
@@ -154,7 +154,7 @@ impl BudgetPlan {
                     leader
                         .reports
                         .iter()
-                        .map(|it| it.delete_before)
+                        .map(|report| report.delete_before)
                         .chain(own_end)
                         .max()
                 });
@@ -172,7 +172,7 @@ fn own_plan(input: &BudgetInput) -> BudgetPlan {
     let mut replicas = plan_trimmed(budget, &input.messages);
     let deletes = replicas
         .iter()
-        .any(|it| it.limits.delete_before > Offset::ZERO);
+        .any(|replica| replica.limits.delete_before > Offset::ZERO);
     let message_bytes = used_bytes(&input.messages);
     let left = budget
         .saturating_sub(message_bytes)
@@ -182,14 +182,15 @@ fn own_plan(input: &BudgetInput) -> BudgetPlan {
     let used_bytes = message_bytes + used_bytes(&input.events);
     let exceeds_volume = input
         .outvoted_volume
-        .is_some_and(|it| used_bytes > it / VOLUME_SHARE_DIVISOR);
+        .is_some_and(|volume_bytes| used_bytes > volume_bytes / VOLUME_SHARE_DIVISOR);
     for plan in &mut replicas {
         (plan.limits.budget_bytes, plan.limits.exceeds_volume) = (budget, exceeds_volume);
     }
     replicas.extend(plan_trimmed(input.tiered_budget, &input.tiered));
 
     let (compacted, awaits_cleaner) = plan_compacted(budget, &input.compacted);
-    let is_freeing = deletes || awaits_cleaner || input.messages.iter().any(|it| it.is_freeing);
+    let is_freeing =
+        deletes || awaits_cleaner || input.messages.iter().any(|replica| replica.is_freeing);
     // A full disk rejects the publishes instead.
     let is_throttled = is_freeing && input.is_short && !input.is_full;
     for plan in &mut replicas {
@@ -206,7 +207,7 @@ fn own_plan(input: &BudgetInput) -> BudgetPlan {
 
 /// Plans `replicas`, which share `budget` and lose their oldest segments.
 fn plan_trimmed(budget: u64, replicas: &[Replica]) -> Vec<ReplicaPlan> {
-    let logs = Vec::from_iter(replicas.iter().map(|it| &it.usage));
+    let logs = Vec::from_iter(replicas.iter().map(|replica| &replica.usage));
     let (now, next) = (deletions(budget, &logs), deletions(budget / 4 * 3, &logs));
     let pressure = match used_bytes(replicas) {
         used if used > budget.saturating_add(budget / 8) => Pressure::Critical,
@@ -252,7 +253,7 @@ fn plan_compacted(budget: u64, replicas: &[Replica]) -> (Vec<ReplicaPlan>, bool)
 fn used_bytes(replicas: &[Replica]) -> u64 {
     replicas
         .iter()
-        .map(|it| it.usage.bytes() + it.usage.uncounted_bytes)
+        .map(|replica| replica.usage.bytes() + replica.usage.uncounted_bytes)
         .sum()
 }
 
@@ -311,7 +312,7 @@ mod tests {
             .plan(input)
             .replicas
             .iter()
-            .map(|it| it.delete_before.0)
+            .map(|replica| replica.delete_before.0)
             .collect()
     }
 

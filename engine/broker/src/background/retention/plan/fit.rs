@@ -17,8 +17,12 @@ const SEGMENTS_PER_LIMIT: u64 = 8;
 /// The disk space that a log with `segments` needs for the records within its limit of `bytes_max`. Packed
 /// segments count with no more than their files, so only those that stay plain take more than they count.
 pub(crate) fn disk_bytes_at_limit(segments: &[SegmentInfo], bytes_max: u64) -> u64 {
-    let measured = || segments.iter().filter(|it| it.retention_bytes > 0);
-    let counted: u64 = measured().map(|it| it.retention_bytes).sum();
+    let measured = || {
+        segments
+            .iter()
+            .filter(|segment| segment.retention_bytes > 0)
+    };
+    let counted: u64 = measured().map(|segment| segment.retention_bytes).sum();
     // The headers of a nearly empty log are no sample.
     if counted < SAMPLE_BYTES_MIN {
         return bytes_max;

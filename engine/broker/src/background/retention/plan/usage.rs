@@ -83,7 +83,7 @@ mod tests {
     fn deleted(budget: u64, logs: &[LogUsage]) -> Vec<u64> {
         deletions(budget, &Vec::from_iter(logs))
             .iter()
-            .map(|it| it.0)
+            .map(|offset| offset.0)
             .collect()
     }
 

@@ -30,10 +30,10 @@ fn with_pool(test: impl AsyncFnOnce(&Arc<MemoryPool>)) {
 fn hold(pool: &Arc<MemoryPool>, user: &str, count: usize) -> Held {
     let holders = (0..count).map(|_| holder(user));
     holders
-        .map(|it| {
+        .map(|holder| {
             (
-                Arc::clone(&it),
-                pool.reserve(&it, MIB + pool.config.uncounted()),
+                Arc::clone(&holder),
+                pool.reserve(&holder, MIB + pool.config.uncounted()),
             )
         })
         .collect()

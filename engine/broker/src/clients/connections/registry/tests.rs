@@ -9,7 +9,11 @@ fn open(registry: &mut Registry, host: u8) -> Arc<ClientConnection> {
 /// Tries ten logins under a limit of six, and returns the admitted connections.
 fn fill(registry: &mut Registry, user: &str) -> Vec<Arc<ClientConnection>> {
     let mut all: Vec<_> = (0..10).map(|_| open(registry, 1)).collect();
-    all.retain(|it| registry.log_in(it, &Principal::user(user), 6).is_ok());
+    all.retain(|connection| {
+        registry
+            .log_in(connection, &Principal::user(user), 6)
+            .is_ok()
+    });
     all
 }
 

@@ -37,7 +37,10 @@ impl<S: Service> Shard<S> {
         let (partition, now_ms) = (&self.partition, self.runtime.wall_ms());
         let mut append_all = |records, producer, batch_bytes| {
             let mut batches = batches(records, producer, batch_bytes, now_ms);
-            state.stored_len += batches.iter().map(|it| it.bytes().len()).sum::<usize>();
+            state.stored_len += batches
+                .iter()
+                .map(|batch| batch.bytes().len())
+                .sum::<usize>();
             let appended = partition.append_all(&mut batches, now_ms);
             appended.map(|appended| appended.ack)
         };
@@ -71,7 +74,7 @@ impl<S: Service> Shard<S> {
         else {
             return true;
         };
-        let live = records.iter().filter(|it| it.value.is_some());
+        let live = records.iter().filter(|record| record.value.is_some());
         let len: usize = live.map(Record::len_bytes).sum();
         if len > 0 && state.is_over_quota {
             return false;
