@@ -16,7 +16,6 @@ use highwater_types::BrokerId;
 /// ```
 ///
 /// Invariants:
-/// - Sessions are active only in a term of the quorum, which is never 0.
 /// - A broker has published no commit until this controller has a heartbeat from it.
 /// - No heartbeat catches up a broker that is being fenced, so none renews its lease.
 #[derive(Default)]
@@ -144,11 +143,6 @@ impl Sessions {
         brokers: impl Iterator<Item = (BrokerId, u64)>,
         now: Duration,
     ) {
-        assert_ne!(
-            activation.term, 0,
-            "broker {} is the controller without a term",
-            activation.controller
-        );
         self.term = activation.term;
         self.brokers.clear();
         for (id, incarnation) in brokers {
