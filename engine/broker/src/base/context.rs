@@ -32,6 +32,13 @@ use crate::base::peer::{Caller, Peers};
 use crate::base::peer_clocks::PeerClocks;
 use crate::base::read_cache::ReadCache;
 
+/// The role that a node requests in the metadata quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum QuorumRole {
+    Learner,
+    Voter,
+}
+
 /// What the services of one broker share. It refers to no service, so there are no reference
 /// cycles, and the data directory is released when the last service is dropped.
 pub(crate) struct BrokerContext {
@@ -248,12 +255,12 @@ impl BrokerContext {
         }
     }
 
-    /// This node's request to join the quorum as a learner, or to become a `voter`.
-    pub(crate) fn join_request(&self, voter: bool) -> Join {
+    /// This node's request to join the quorum as a learner, or to become a voter.
+    pub(crate) fn join_request(&self, role: QuorumRole) -> Join {
         Join {
             node: self.metadata.broker(),
             address: self.address.clone(),
-            voter,
+            voter: role == QuorumRole::Voter,
             levels: self.metadata.supported_levels(),
         }
     }

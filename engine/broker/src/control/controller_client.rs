@@ -12,7 +12,7 @@ use highwater_runtime::task::{Either, LocalBoxFuture, select_biased, timeout};
 use highwater_runtime::{DiskError, LogLimiter, error};
 use highwater_types::BrokerId;
 
-use crate::base::context::BrokerContext;
+use crate::base::context::{BrokerContext, QuorumRole};
 use crate::base::peer::PeerError;
 use crate::control::controller::Controller;
 
@@ -229,7 +229,7 @@ impl ControllerClient {
                     None => {
                         // That node may have to vote for this one without knowing its address: see
                         // `Controller::learn_peer_address`.
-                        let call = ctx.join_request(true);
+                        let call = ctx.join_request(QuorumRole::Voter);
                         let _ = peers.call(node, call, DISCOVER_TIMEOUT).await;
                     }
                 }

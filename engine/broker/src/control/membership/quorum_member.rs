@@ -11,7 +11,7 @@ use highwater_runtime::{LogLimiter, error, warn};
 
 use super::bootstrap::{BACKOFF, DISCOVER_TIMEOUT, STARTUP_GRACE};
 use crate::base::config::ClusterConfig;
-use crate::base::context::BrokerContext;
+use crate::base::context::{BrokerContext, QuorumRole};
 use crate::control::controller_client::ControllerClient;
 
 /// How long a node that was added to the quorum waits for metadata before it repeats the request.
@@ -62,7 +62,7 @@ impl QuorumMember {
             for address in &addresses {
                 let wait_log = &*wait_logs.entry(address.clone()).or_default();
                 let may_log = || is_late && wait_log.allows(ctx.runtime.mono());
-                let request = ctx.join_request(false);
+                let request = ctx.join_request(QuorumRole::Learner);
                 match peers.call_at(address, request, DISCOVER_TIMEOUT * 5).await {
                     Ok(Ok(())) => {
                         // If this node retried too soon, the controller would conclude that it had
@@ -143,7 +143,7 @@ impl QuorumMember {
             "the data directory is an old copy: rejoining the quorum and replicating the missing \
              data"
         );
-        let request = ctx.join_request(false);
+        let request = ctx.join_request(QuorumRole::Learner);
         if let Ok(Ok(())) = self.client.call(request, DISCOVER_TIMEOUT * 5).await {
             // If this node retried too soon, the controller would conclude that it had lost its
             // disk again.
@@ -196,7 +196,7 @@ impl QuorumMember {
                     || is_decommissioning
                     || own_member.is_some() && members.len() == 2);
             if wants_promotion {
-                let request = ctx.join_request(true);
+                let request = ctx.join_request(QuorumRole::Voter);
                 // The quorum's status shows the result.
                 let _ = self.client.call(request, DISCOVER_TIMEOUT * 5).await;
             }
