@@ -103,7 +103,7 @@ fn forwarded_batch(input: &[u8]) -> bool {
 fn replicated_batches(input: &[u8]) -> bool {
     let bytes = checksums::frames(input);
     append(|log| {
-        log.append_replicated(&bytes, log.active_segment(), LeaderEpoch(9), NOW_MS)
+        log.append_replicated(&bytes, log.local().active_segment(), LeaderEpoch(9), NOW_MS)
             .is_ok()
     })
 }

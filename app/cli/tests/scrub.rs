@@ -107,8 +107,9 @@ fn fill_padded(dir: &Path, before: Option<&Path>, padding: &[u8]) {
             log.finish_sync(job.run().await.expect("the disk syncs"));
         }
         let mut sealed = Vec::new();
-        for SegmentRange { no, start, end } in log.sealed_segments() {
+        for SegmentRange { no, start, end } in log.local().sealed_segments() {
             let mut reading = log
+                .local()
                 .begin_scrub(&runtime, no)
                 .expect("it opens")
                 .expect("it is sealed");

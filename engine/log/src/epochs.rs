@@ -204,6 +204,15 @@ impl LeaderEpochCache {
         after.checked_sub(1).map(|at| self.entries[at].epoch)
     }
 
+    /// `end` with the leader epoch of the record before it.
+    pub(crate) fn epoch_end_at(&self, end: Offset) -> EpochEnd {
+        let epoch = self.epoch_at(Offset(end.0.saturating_sub(1)));
+        EpochEnd {
+            epoch: epoch.unwrap_or_default(),
+            end_offset: end,
+        }
+    }
+
     /// `count u32 | (epoch u32 | start u64)*`
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.put_u32(u32::try_from(self.entries.len()).expect("fewer epochs than 2^32"));

@@ -112,6 +112,7 @@ impl PositionIndex {
     }
 
     /// The memory used by the entries, in bytes.
+    #[cfg(test)]
     pub(crate) fn memory_bytes(&self) -> usize {
         self.entries.capacity() * size_of::<IndexEntry>()
     }

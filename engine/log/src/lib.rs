@@ -21,15 +21,18 @@ mod error;
 #[cfg(debug_assertions)]
 pub mod fuzz;
 mod index;
+mod local_log;
 mod log;
 mod meta;
 mod offline;
 mod packed;
+mod partition_dir;
 mod producer_state;
 mod report;
 mod scan;
 mod segment;
 mod segment_size;
+mod segments;
 mod verified;
 
 pub use checkpoint::LogCheckpoint;
@@ -47,11 +50,14 @@ pub use epochs::{EpochEntry, LeaderEpochCache};
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
 pub use highwater_journal::{JournalSample, ReplayReport, needs_replay};
 pub use index::delete_partition_index;
+pub use local_log::{
+    LocalLog, MaxTimestamps, PackingPolicy, Prefetch, SegmentInfo, SegmentRange, SegmentScrub,
+    TimestampAndOffset,
+};
 pub use log::{
-    Appended, CleanLimits, Log, MaxTimestamps, Prefetch, ReadSlice, ReplaceError, Replacement,
-    ReplicaAppended, ReplicaSlice, ResolveLimits, RetentionOutcome, SegmentInfo, SegmentRange,
-    SegmentScrub, SwapReason, SyncDone, SyncJob, SyncedReplacement, TimestampAndOffset,
-    UnverifiedSlice,
+    Appended, CleanLimits, Log, ReadSlice, ReplaceError, Replacement, ReplicaAppended,
+    ReplicaSlice, ResolveLimits, RetentionOutcome, SwapReason, SyncDone, SyncJob,
+    SyncedReplacement, UnverifiedSlice,
 };
 pub use meta::{stored_epochs, stored_is_compacted, stored_start};
 pub use offline::{

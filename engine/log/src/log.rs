@@ -11,37 +11,33 @@
 //! Each operation is implemented in its own file under `log/`. What is durable and what is not is
 //! tracked by `SyncProgress`, `Journaled`, `MetaFile`, `DirtyFiles` and `PendingRemovals`.
 
-mod active;
 mod append;
 mod clean;
+mod cleaner_plan;
 mod close;
 mod compaction;
 mod create;
-mod describe;
 mod dirty_files;
-mod encoded;
 mod follow;
-mod index_store;
 mod journaled;
 mod leftovers;
-mod measure;
 mod meta_file;
 mod offsets;
 mod open;
 mod pack;
 mod pending_removals;
-mod prefetch;
+mod producer_history;
 mod producer_transfer;
 mod read;
 mod recover;
+mod recovery_point;
 mod replace;
 mod replay;
 mod replica;
 mod retain;
 mod rewrite;
 mod roll;
-mod scrub;
-mod seek;
+mod segment_loader;
 mod snapshots;
 mod swap;
 mod sync;
@@ -52,61 +48,41 @@ mod transactions;
 mod truncate;
 
 use highwater_record::CrcSeed;
-use highwater_runtime::{Disk, DiskError};
-use highwater_types::{Offset, SegmentNo, TopicId, TopicPartition};
+use highwater_runtime::DiskError;
+use highwater_types::{EpochEnd, LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
-use crate::packed::SegmentFile;
+use crate::local_log::{LocalLog, SegmentInfo};
 use crate::producer_state::ProducerState;
-use crate::segment::Segment;
 
-pub(crate) use open::Files;
+pub(crate) use dirty_files::DirtyFiles;
+pub(crate) use producer_history::SegmentAborts;
 pub(crate) use replace::TempFile;
-pub(crate) use snapshots::SUFFIX as SNAPSHOT_SUFFIX;
-pub(crate) use transactions::SegmentAborts;
 
 pub use append::Appended;
-pub use clean::CleanLimits;
+pub use cleaner_plan::CleanLimits;
 pub use compaction::ResolveLimits;
-pub use describe::{SegmentInfo, SegmentRange};
-pub use offsets::TimestampAndOffset;
-pub use prefetch::{MaxTimestamps, Prefetch};
 pub use read::{ReadSlice, UnverifiedSlice};
 pub use replace::{ReplaceError, Replacement, SyncedReplacement};
 pub use replica::{ReplicaAppended, ReplicaSlice};
 pub use retain::RetentionOutcome;
-pub use scrub::SegmentScrub;
 pub use swap::SwapReason;
 pub use sync::{SyncDone, SyncJob};
 
-use active::Active;
 use compaction::Compaction;
-use dirty_files::DirtyFiles;
-use index_store::IndexStore;
 use journaled::Journaled;
 use meta_file::MetaFile;
 use pending_removals::PendingRemovals;
 use snapshots::Snapshots;
-use sync_progress::{SyncPoint, SyncProgress};
+use sync_progress::SyncProgress;
 
 /// The log of one partition. Kafka: `UnifiedLog`.
 ///
 /// The log start offset and `synced` never exceed the log end offset. Cores share the log through a
 /// lock; no method waits for the device.
 pub struct Log {
-    disk: Disk,
-    name: TopicPartition,
-    dir: String,
-    topic_id: TopicId,
-    /// From the topic id and partition in the cluster metadata, never from a segment.
-    crc_seed: CrcSeed,
-    config: LogConfig,
-    /// Ordered by number and by start offset. Never empty; the last one is active.
-    segments: Vec<Segment>,
-    active: Active,
-    next_segment: SegmentNo,
-    start: Offset,
+    local: LocalLog,
     epochs: LeaderEpochCache,
     producers: ProducerState,
     snapshots: Snapshots,
@@ -116,57 +92,125 @@ pub struct Log {
     meta: MetaFile,
     dirty: DirtyFiles,
     removals: PendingRemovals,
-    index_store: IndexStore,
-    failed: Option<DiskError>,
 }
 
 impl Log {
-    fn last(&self) -> &Segment {
-        self.segments.last().expect("a log has a segment")
+    /// The topic name and partition index.
+    #[must_use]
+    pub fn name(&self) -> &TopicPartition {
+        &self.local.dir.name
     }
 
-    fn last_mut(&mut self) -> &mut Segment {
-        self.segments.last_mut().expect("a log has a segment")
+    /// The topic's id.
+    #[must_use]
+    pub fn topic_id(&self) -> TopicId {
+        self.local.dir.topic_id
     }
 
-    /// The index in `segments` of the segment that holds `offset`; the last one for the log end.
-    fn segment_at(&self, offset: Offset) -> usize {
-        let after = self
+    /// The seed with which this log's batches are parsed and verified.
+    #[must_use]
+    pub fn crc_seed(&self) -> CrcSeed {
+        self.local.dir.crc_seed
+    }
+
+    /// The log's settings.
+    #[must_use]
+    pub fn config(&self) -> &LogConfig {
+        &self.local.config
+    }
+
+    /// The total size of all segments on disk, in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.local
             .segments
-            .partition_point(|segment| segment.start <= offset);
-        after.saturating_sub(1)
+            .iter()
+            .map(|segment| segment.stored_len())
+            .sum()
     }
 
-    /// Opens the file of segment `no`, whichever format it has.
-    fn open_segment_file(&self, no: SegmentNo) -> Result<SegmentFile, DiskError> {
-        let path = crate::segment::path(&self.dir, no);
-        SegmentFile::detect(self.disk.open(&path)?, &path, &self.config.packing.blocks)
+    /// The state of the idempotent and transactional producers at the log end offset.
+    #[must_use]
+    pub fn producers(&self) -> &ProducerState {
+        &self.producers
+    }
+
+    /// The producer state, for expiry and other changes that do not depend on the log's files.
+    pub fn producers_mut(&mut self) -> &mut ProducerState {
+        &mut self.producers
+    }
+
+    /// The leader epochs in the log.
+    #[must_use]
+    pub fn epochs(&self) -> &LeaderEpochCache {
+        &self.epochs
+    }
+
+    /// The error that took the log offline, if any.
+    #[must_use]
+    pub fn failure(&self) -> Option<&DiskError> {
+        self.local.failed.as_ref()
+    }
+
+    /// The log start offset: the first offset that is served.
+    #[must_use]
+    pub fn start(&self) -> Offset {
+        self.local.start
+    }
+
+    /// The log end offset: the offset of the next record to be appended.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.local.end()
+    }
+
+    /// The offset below which all records are durable, including their directory entries.
+    #[must_use]
+    pub fn synced(&self) -> Offset {
+        self.sync.point().offset
+    }
+
+    /// Returns the end offset of the largest epoch `<= asked`. A follower truncates its log there.
+    ///
+    /// If `requested` is older than all known epochs, returns `requested` with the start offset of
+    /// the oldest one; once the log start has advanced, that is the offset just before it. Returns
+    /// `None` if `requested` is newer than all known epochs.
+    ///
+    /// Source: KIP-101, KIP-279.
+    #[must_use]
+    pub fn end_offset_for(&self, requested: LeaderEpoch) -> Option<EpochEnd> {
+        self.epochs.end_offset_for(requested, self.end())
+    }
+
+    /// The segments, oldest first; the last one is active.
+    pub fn segments(&self) -> impl Iterator<Item = SegmentInfo> {
+        self.local.segment_infos()
+    }
+
+    /// The segment files, for what depends on nothing else: segment ranges, prefetching, scrubbing.
+    #[must_use]
+    pub fn local(&self) -> &LocalLog {
+        &self.local
+    }
+
+    /// The segment files, for changes to their caches. These change no record and need no sync job.
+    pub fn local_mut(&mut self) -> &mut LocalLog {
+        &mut self.local
     }
 
     /// Takes the log offline after a failed write or fsync. I/O on its files is never retried.
     pub fn fail(&mut self, error: DiskError) {
-        self.failed.get_or_insert(error);
+        self.local.failed.get_or_insert(error);
     }
 
     /// Asserts the log's invariants after each change. A violation stops the broker rather than
     /// serve wrong data.
     #[track_caller]
     fn check(&self) {
-        let (start, end) = (self.start, self.end());
-        assert!(start <= end, "log start {start} is past log end {end}");
-        let synced = self.sync.point().offset;
+        self.local.check();
+        let (synced, end) = (self.sync.point().offset, self.end());
         assert!(synced <= end, "synced {synced} is past log end {end}");
         self.journaled.check(self.sync.point());
-        let first = self.segments[0].start;
-        assert!(
-            first <= start,
-            "the first segment starts at {first}, past log start {start}"
-        );
-        let (last, next) = (self.last().no, self.next_segment);
-        assert!(
-            last < next,
-            "segment number {last} would be reused: next is {next}"
-        );
     }
 }
 

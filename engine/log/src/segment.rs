@@ -3,14 +3,16 @@
 use std::sync::{Arc, MutexGuard, OnceLock};
 
 use highwater_record::{Corrupt, SegmentHeader};
-use highwater_runtime::{Disk, DiskError, FileBackend, Lock};
+use highwater_runtime::{DiskError, FileBackend, Lock};
 use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 
 use crate::cleaner::SegmentId;
-use crate::index::PositionIndex;
+use crate::error::ReadError;
+use crate::index::{IndexEntry, PositionIndex};
 use crate::log::SegmentAborts;
 use crate::packed::{BlockCache, PartialState, SegmentFile};
-use crate::scan::ScanError;
+use crate::partition_dir::PartitionDir;
+use crate::scan::{BatchScanner, ScanError};
 use crate::segment_size::SegmentSize;
 use crate::verified::VerifiedRanges;
 
@@ -22,6 +24,7 @@ pub(crate) const SEGMENT_BYTES_MAX: u64 = u32::MAX as u64;
 
 /// One segment of a log. The last one of a log is active, the others are sealed.
 pub(crate) struct Segment {
+    pub(crate) dir: Arc<PartitionDir>,
     pub(crate) no: SegmentNo,
     /// The segment's start offset; no record in it has a lower offset.
     pub(crate) start: Offset,
@@ -100,6 +103,7 @@ impl Cache {
 impl Segment {
     /// A segment of `len` plain bytes in the open file `file`.
     pub(crate) fn new(
+        dir: &Arc<PartitionDir>,
         no: SegmentNo,
         start: Offset,
         created_ms: i64,
@@ -117,6 +121,7 @@ impl Segment {
             used: true,
         };
         let mut segment = Self {
+            dir: Arc::clone(dir),
             no,
             start,
             end: start,
@@ -149,22 +154,106 @@ impl Segment {
     }
 
     /// Returns the segment's file, opening it if necessary.
-    pub(crate) fn file(&self, disk: &Disk, dir: &str) -> Result<SegmentFile, DiskError> {
+    pub(crate) fn file(&self) -> Result<SegmentFile, DiskError> {
         let mut cache = self.cache();
         if let Some(file) = &cache.file {
             return Ok(file.clone());
         }
-        let path = self.path(dir);
-        let file = match (disk.open(&path)?, &self.packed) {
+        let path = self.path();
+        let file = match (self.dir.disk.open(&path)?, &self.packed) {
             (file, Some(it)) => SegmentFile::packed(file, &path, it.plain_len, &it.blocks),
             (file, None) => SegmentFile::plain(file),
         };
         cache.file = Some(file.clone());
         Ok(file)
     }
-}
 
-impl Segment {
+    /// Appends complete batches to the file of the active segment, and returns their position. The
+    /// caller then advances `len` and `end`.
+    #[inline]
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<u64, DiskError> {
+        let position = self.active_file().append(&[bytes])?;
+        assert_eq!(
+            position,
+            self.len,
+            "{} was modified outside this log",
+            self.name()
+        );
+        Ok(position)
+    }
+
+    /// The file of the active segment, which is always open.
+    pub(crate) fn active_file(&mut self) -> &SegmentFile {
+        let file = self.cache_mut().file.as_ref();
+        file.expect("the active segment keeps its file open")
+    }
+
+    /// Truncates the file to `len` if it is longer, and returns whether it did. A packed file cannot
+    /// be shortened: its tail stays, as after `Log::truncate_keeping_files`.
+    pub(crate) fn try_shorten(&self, len: u64) -> bool {
+        self.file()
+            .is_ok_and(|file| file.len() > len && file.truncate(len).is_ok())
+    }
+
+    /// The length of the file, including leftover bytes; 0 if the file is not open.
+    pub(crate) fn file_len(&mut self) -> u64 {
+        self.cache_mut().file.as_ref().map_or(0, SegmentFile::len)
+    }
+
+    /// Returns the segment's file, or an error if its header is corrupt.
+    pub(crate) fn healthy_file(&self) -> Result<SegmentFile, ReadError> {
+        if let Some(corrupt) = self.broken {
+            return Err(ReadError::of_frame(self.no, self.path(), corrupt));
+        }
+        Ok(self.file()?)
+    }
+
+    /// Whether a batch with the entry's offset starts at its position.
+    pub(crate) fn entry_is_valid(
+        &self,
+        file: &SegmentFile,
+        entry: IndexEntry,
+    ) -> Result<bool, DiskError> {
+        let position = u64::from(entry.position);
+        if position < FIRST_BATCH_AT || position >= self.len {
+            return Ok(false);
+        }
+        let expected = self.start.0 + u64::from(entry.offset_delta);
+        match BatchScanner::new(file, position, self.len, self.dir.crc_seed).next() {
+            Ok(Some((_, head))) => Ok(head.base_offset().0 == expected),
+            Ok(None) | Err(ScanError::Corrupt(_)) => Ok(false),
+            Err(ScanError::Disk(error)) => Err(error),
+        }
+    }
+
+    pub(crate) fn missing(&self, at: u64, offset: Offset) -> ReadError {
+        ReadError::Missing {
+            segment: self.no,
+            file: self.path(),
+            at,
+            offset,
+        }
+    }
+
+    pub(crate) fn read_error(&self, error: ScanError) -> ReadError {
+        match error {
+            ScanError::Disk(error) => error.into(),
+            ScanError::Corrupt(corrupt) => self.corrupt(corrupt),
+        }
+    }
+
+    pub(crate) fn corrupt(&self, mut corrupt: Corrupt) -> ReadError {
+        if let Some(file) = &self.cache().file {
+            corrupt.reason = file.cause_of(corrupt.reason);
+        }
+        ReadError::of_frame(self.no, self.path(), corrupt)
+    }
+
+    /// The end of the batches that [`Segment::size`] lacks, if there are any.
+    pub(crate) fn unmeasured_end(&self) -> Option<Offset> {
+        Some(self.size.from.unwrap_or(self.end)).filter(|it| *it > self.start)
+    }
+
     /// The bytes that the segment takes on disk.
     pub(crate) fn stored_len(&self) -> u64 {
         self.packed.as_ref().map_or(self.len, |it| it.stored_len)
@@ -178,8 +267,8 @@ impl Segment {
         self.partial = PartialState::default();
     }
 
-    pub(crate) fn path(&self, dir: &str) -> String {
-        path(dir, self.no)
+    pub(crate) fn path(&self) -> String {
+        self.dir.segment_path(self.no)
     }
 
     /// The segment's number, start offset and creation time.
@@ -243,6 +332,7 @@ impl Segment {
     }
 
     /// The memory used by the index, in bytes.
+    #[cfg(test)]
     pub(crate) fn memory_bytes(&self) -> usize {
         let cache = self.cache.lock();
         cache.index.as_ref().map_or(0, PositionIndex::memory_bytes)

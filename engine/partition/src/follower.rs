@@ -46,8 +46,8 @@ impl Partition {
             end: reached.end,
             synced: reached.synced,
             last_epoch: state.log.epochs().newest(),
-            segment_start: state.log.active_segment().start,
-            next_segment: state.log.next_segment(),
+            segment_start: state.log.local().active_segment().start,
+            next_segment: state.log.local().next_segment(),
             high_watermark: if asks_start {
                 Offset::ZERO
             } else {

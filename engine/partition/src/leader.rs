@@ -46,7 +46,7 @@ impl Partition {
         };
         leader_state.update_follower(broker, incarnation, reached, end, now);
         let joins = !leader_state.isr_state().in_sync.contains(&broker);
-        state.log.skip_segments(position.next_segment);
+        state.log.local_mut().skip_segments(position.next_segment);
         if state.log.is_compacted() {
             state.update_follower_clean(broker, position.compaction.clean);
         }
@@ -96,7 +96,7 @@ impl Partition {
             return Some(FetchResult::Producers(page));
         }
         let high_watermark = state.offsets.high_watermark;
-        let boundary = state.log.active_segment();
+        let boundary = state.log.local().active_segment();
         let rolled = boundary.start == end && position.segment_start != end;
         let reported = high_watermark.min(position.end) <= position.high_watermark
             && !position.requests_log_start()
@@ -172,7 +172,7 @@ impl ReplicaState {
         if let Some(is_finished) = self.followers.poll_prefetch(asker, from) {
             return is_finished;
         }
-        let Some(fetching) = self.log.prefetch(&self.runtime, from, bytes_max) else {
+        let Some(fetching) = self.log.local().prefetch(&self.runtime, from, bytes_max) else {
             return true;
         };
         self.runtime.mark("replica.cold-read");

@@ -65,7 +65,7 @@ impl Partition {
     #[must_use]
     pub fn has_segment_to_measure(&self) -> bool {
         let state = self.lock();
-        state.lifecycle.is_writable() && state.log.has_segment_to_measure(state.can_pack())
+        state.lifecycle.is_writable() && state.log.local().has_segment_to_measure(state.can_pack())
     }
 
     /// Finds the size of one segment for retention. Returns false if there is none to measure. Batches
@@ -76,7 +76,7 @@ impl Partition {
             state
                 .check_online()
                 .ok()
-                .and_then(|()| state.log.begin_measuring(state.can_pack()))
+                .and_then(|()| state.log.local().begin_measuring(state.can_pack()))
         };
         let Some(mut scan) = scan else { return false };
         let mut step = Ok(false);
@@ -87,7 +87,7 @@ impl Partition {
             let job = move || (scan.step(), scan);
             (step, scan) = self.runtime.compute_on(Pool::Packing, job).await;
         }
-        self.lock().log.finish_measuring(&scan);
+        self.lock().log.local_mut().finish_measuring(&scan);
         self.runtime.mark("retention.measured");
         true
     }
@@ -113,7 +113,7 @@ impl Partition {
         };
         let state = self.lock();
         let (offsets, seed) = (from..state.offsets.high_watermark, state.log.crc_seed());
-        let Some(blocks) = state.log.find_encoded(offsets, limits) else {
+        let Some(blocks) = state.log.local().find_encoded(offsets, limits) else {
             return state.tail.peek(from, max_bytes);
         };
         drop(state);

@@ -164,7 +164,7 @@ impl ReplicaState {
 
     /// Returns whether the packer has a backlog below `end`, and wakes it if so.
     fn wake_packer(&self, end: Offset, now_ms: i64) -> bool {
-        let has_backlog = self.can_pack() && self.log.has_packing_backlog(end, now_ms);
+        let has_backlog = self.can_pack() && self.log.local().packing().has_backlog(end, now_ms);
         if has_backlog {
             self.config.packer.wakeup.notify(self.key);
         }

@@ -160,7 +160,7 @@ impl Partition {
         state.delayed_fetches.wake();
         state.delayed_produces.fail_all(&AckError::Deleted);
         state.tail.clear();
-        state.log.discard_partial_files();
+        state.log.local_mut().discard_partial_files();
         state.notify_subscribers();
     }
 

@@ -130,7 +130,7 @@ impl Reader<'_> {
         if from >= self.admit(&state).ok()?.high_watermark {
             return None;
         }
-        let load = state.log.prefetch(&state.runtime, from, max_bytes);
+        let load = state.log.local().prefetch(&state.runtime, from, max_bytes);
         load.map(Fetching)
     }
 
@@ -143,7 +143,10 @@ impl Reader<'_> {
         if from >= self.admit(&state).ok()?.high_watermark {
             return None;
         }
-        let load = state.log.prefetch_encoded(&state.runtime, from, limits);
+        let load = state
+            .log
+            .local()
+            .prefetch_encoded(&state.runtime, from, limits);
         load.map(Fetching)
     }
 
@@ -284,12 +287,15 @@ impl Reader<'_> {
             return Ok(Lookup::Done(readable));
         }
         if !budget.stall
-            && let Some(load) = state.log.prefetch_encoded(&state.runtime, from, limits)
+            && let Some(load) = state
+                .log
+                .local()
+                .prefetch_encoded(&state.runtime, from, limits)
         {
             let fetching = Fetching(load);
             return Ok(Lookup::Cold { fetching, offsets });
         }
-        if let Some(blocks) = state.log.find_encoded(from..limit, limits)
+        if let Some(blocks) = state.log.local().find_encoded(from..limit, limits)
             && let Some(mut aborted) = read.all_aborted(&state, blocks.end_max())
         {
             drop(state);
@@ -329,7 +335,7 @@ impl Reader<'_> {
         let seed = log.crc_seed();
         let mut from = read.from;
         loop {
-            if !stall && let Some(load) = log.prefetch(&state.runtime, from, max_bytes) {
+            if !stall && let Some(load) = log.local().prefetch(&state.runtime, from, max_bytes) {
                 let fetching = Fetching(load);
                 return Ok(Lookup::Cold { fetching, offsets });
             }
@@ -342,7 +348,7 @@ impl Reader<'_> {
         }
         // Stop where v2 batches begin, so that the next read returns those.
         let limits = read.budget.encoded_limits();
-        let next_encoded = limits.and_then(|limits| log.next_encoded_offset(from, limits));
+        let next_encoded = limits.and_then(|limits| log.local().next_encoded_offset(from, limits));
         let limit = next_encoded.map_or(read.limit, |offset| offset.min(read.limit));
         let found = log.find(from, limit, max_bytes, at_least_one);
         let found = found.and_then(|slice| match read.aborted(&state, slice.end()) {

@@ -13,8 +13,8 @@ impl Partition {
     pub fn release_idle_caches(&self) {
         let mut state = self.lock();
         state.tail.release_idle();
-        state.log.reset_verified();
-        state.log.discard_unwanted_partial_files();
+        state.log.local().reset_verified();
+        state.log.local_mut().discard_unwanted_partial_files();
     }
 
     /// Rolls the leader's active segment if it is due. On any replica, rolls it if it is corrupt,
@@ -32,7 +32,7 @@ impl Partition {
         state.log.limit_deadlines(now_ms);
         let corrupt = state.suspects.take_active_corrupt() && state.has_other_replicas();
         if corrupt {
-            let no = state.log.active_segment().no;
+            let no = state.log.local().active_segment().no;
             if state.log.roll(now_ms).is_ok_and(|rolled| rolled) {
                 state.suspect(no);
                 state.start_sync();
@@ -46,6 +46,7 @@ impl Partition {
         if !may_roll
             || state
                 .log
+                .local()
                 .idle_roll_due_ms()
                 .is_none_or(|due_ms| due_ms > now_ms)
         {
@@ -83,13 +84,13 @@ impl Partition {
         // Followers roll only where the leader did.
         let must_roll = matches!(state.role, Role::Leading(_))
             && state.log.start() == state.log.end()
-            && state.log.active_segment().start < state.log.end();
+            && state.log.local().active_segment().start < state.log.end();
         if must_roll {
             state.log.apply_retention(Offset::ZERO, limit, now_ms);
         } else if is_due {
             state.log.delete_segments_below_start(limit, now_ms);
         }
-        state.log.release_idle();
+        state.log.local_mut().release_idle();
         match state.log.failure().cloned() {
             Some(failure) => state.disk_failed(failure),
             None if must_roll || is_due => state.start_sync(),

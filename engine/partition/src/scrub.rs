@@ -52,6 +52,7 @@ impl Partition {
         };
         let segments: Vec<SegmentNo> = state
             .log
+            .local()
             .sealed_segments()
             .filter(|sealed| sealed.start.max(start) < sealed.end && sealed.end <= committed)
             .filter(|sealed| !is_known(sealed))
@@ -69,7 +70,7 @@ impl Partition {
     /// first if there are other replicas; see [`Partition::roll_by_time`].
     pub fn suspect_at(&self, from: Offset) {
         let mut state = self.lock();
-        if (state.log.active_segment().start..state.log.end()).contains(&from) {
+        if (state.log.local().active_segment().start..state.log.end()).contains(&from) {
             state.suspects.mark_active_corrupt();
         }
         state.suspect_offset(from);
@@ -106,7 +107,7 @@ impl Partition {
 
 impl ReplicaState {
     pub(crate) fn suspect_offset(&mut self, at: Offset) {
-        let mut sealed = self.log.sealed_segments();
+        let mut sealed = self.log.local().sealed_segments();
         let found = sealed.find(|sealed| (sealed.start..sealed.end).contains(&at));
         drop(sealed);
         if let Some(SegmentRange { no, .. }) = found {
@@ -134,11 +135,12 @@ impl ReplicaState {
         // While the log is offline, a disk error does not implicate a segment: the log will be
         // reopened.
         let is_told = !is_disk || self.lifecycle.is_online();
-        let Some(segment) = self.log.segment_of(&error).filter(|_| is_told) else {
+        let Some(segment) = self.log.local().segment_of(&error).filter(|_| is_told) else {
             return error.into();
         };
         let is_sealed = self
             .log
+            .local()
             .sealed_segments()
             .any(|sealed| sealed.no == segment);
         if is_sealed {

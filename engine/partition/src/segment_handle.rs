@@ -62,7 +62,11 @@ impl SegmentHandle<'_> {
 
     /// Marks the segment as corrupt, so that every later read from it is verified.
     pub fn mark_corrupt(self) {
-        self.partition.lock().log.invalidate_segment_cache(self.no);
+        self.partition
+            .lock()
+            .log
+            .local_mut()
+            .invalidate_segment_cache(self.no);
     }
 
     /// Starts a replacement file that must match `wanted`, from the metadata. At most one per partition may be
@@ -139,7 +143,7 @@ impl SegmentHandle<'_> {
         if state.lifecycle.is_deleted() {
             return None;
         }
-        let mut sealed = state.log.sealed_segments();
+        let mut sealed = state.log.local().sealed_segments();
         let found = sealed.find(|sealed| sealed.no == self.no);
         found.map(|sealed| sealed.start..sealed.end)
     }

@@ -607,7 +607,7 @@ fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
         rt.advance(SYNC * 9);
     }
     let highwater_log::SegmentRange { start, end, .. } = leader
-        .with_log(|log| log.sealed_segments().next())
+        .with_log(|log| log.local().sealed_segments().next())
         .expect("it has rolled");
     assert_eq!(
         leader.followers_start_after(start),
@@ -715,7 +715,7 @@ fn a_leader_seals_a_segment_with_a_sector_that_cannot_be_read() {
 
 /// What brokers ONE and TWO have in their active segments.
 fn active(rt: &TestRuntime, replica: &TestPartition) -> Vec<u8> {
-    let path = replica.with_log(|log| format!("orders-0/{}.msg", log.active_segment().no));
+    let path = replica.with_log(|log| format!("orders-0/{}.msg", log.local().active_segment().no));
     rt.disk().read(&path).expect("it is there").to_vec()
 }
 
@@ -729,7 +729,7 @@ fn segment_files_match_again_after_a_truncation_once_the_leader_rolls() {
     append(&two, 1, "b").expect("space");
     replicate(&rt, &two, &one);
     assert_eq!(one.offsets().end, two.offsets().end);
-    let no = |replica: &TestPartition| replica.with_log(|log| log.active_segment().no);
+    let no = |replica: &TestPartition| replica.with_log(|log| log.local().active_segment().no);
     assert_ne!(no(&one), no(&two), "truncation used a segment number");
     // Corruption makes the leader roll the segment.
     assert!(other.sim_disk().make_unreadable("orders-0/0.msg", 0, 512));

@@ -21,13 +21,19 @@ impl Reader<'_> {
     /// without one. These block their core on whatever is not in memory, and report any error.
     pub async fn prefetch_time(self, timestamp: Option<i64>) {
         let runtime = &self.partition.runtime;
-        if let Some(summaries) = self.with_readable_log(|log| log.load_max_timestamps(runtime)) {
+        if let Some(summaries) =
+            self.with_readable_log(|log| log.local().load_max_timestamps(runtime))
+        {
             let summaries = summaries.await;
-            self.partition.lock().log.set_max_timestamps(summaries);
+            self.partition
+                .lock()
+                .log
+                .local()
+                .set_max_timestamps(summaries);
         }
         // First the index, then the batches.
         for _ in 0..2 {
-            let load = self.with_readable_log(|log| log.prefetch_time(runtime, timestamp));
+            let load = self.with_readable_log(|log| log.local().prefetch_time(runtime, timestamp));
             let Some(load) = load else { return };
             let _ = load.await;
         }

@@ -167,7 +167,7 @@ impl BulkLoader {
             self.sync(bulk).await?;
         }
         bulk.has_batches = true;
-        let packed_roll_bytes = bulk.log.packed_roll_bytes();
+        let packed_roll_bytes = bulk.log.local().packing().roll_bytes();
         let len_max = bulk
             .log
             .config()
@@ -181,8 +181,12 @@ impl BulkLoader {
             }
         }
         let log = &mut bulk.log;
-        let appended =
-            log.append_replicated(batches, log.active_segment(), LeaderEpoch::MAX, now_ms)?;
+        let appended = log.append_replicated(
+            batches,
+            log.local().active_segment(),
+            LeaderEpoch::MAX,
+            now_ms,
+        )?;
         bulk.unsynced_roll_count += u32::from(appended.rolled);
         // Forgets the ended transactions: all markers are committed.
         log.producers_mut().first_unstable(appended.end);
@@ -245,7 +249,9 @@ impl BulkLoader {
         gaps_end: Offset,
         epoch: Option<LeaderEpoch>,
     ) -> Result<u64, BulkLoadError> {
-        if bulk.active_len >= PLAIN_TAIL_BYTES_MAX && bulk.log.packed_roll_bytes().is_some() {
+        if bulk.active_len >= PLAIN_TAIL_BYTES_MAX
+            && bulk.log.local().packing().roll_bytes().is_some()
+        {
             bulk.log.roll(self.now_ms())?;
             self.pack(&mut bulk).await?;
         }

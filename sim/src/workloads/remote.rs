@@ -185,7 +185,7 @@ fn not_uploaded(run: &Run) -> Option<String> {
             });
             let end = truth.tier(key).map(|it| it.log.end).unwrap_or_default();
             let (start, active) =
-                partition.with_log(|log| (log.start(), log.active_segment().start));
+                partition.with_log(|log| (log.start(), log.local().active_segment().start));
             if is_tiered && end.max(start) < active {
                 found.push(format!(
                     "{} on broker {}: the tier ends at {end}, the sealed segments at {active}",

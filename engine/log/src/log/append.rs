@@ -2,15 +2,14 @@
 //! assigns offsets, writes the batch and updates the log's state.
 
 use highwater_record::{BatchHead, StagedBatch};
-use highwater_runtime::{DiskError, DiskErrorKind, FileBackend};
+use highwater_runtime::DiskError;
 use highwater_types::{LeaderEpoch, Offset};
 
 use super::Log;
 use crate::error::AppendError;
-use crate::index::{IndexEntry, KV_BYTES, delta};
-use crate::producer_state::{self, Verdict};
+use crate::producer_state;
+use crate::producer_state::Verdict;
 use crate::scan::fingerprint;
-use crate::segment_size::STORE_INTERVAL_BYTES;
 
 /// The result of an append. Kafka: `LogAppendInfo`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,11 +41,11 @@ impl Log {
         epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
-        if let Some(error) = &self.failed {
+        if let Some(error) = &self.local.failed {
             return Err(AppendError::Failed(error.clone()));
         }
         if self.sync.is_tail_unverified() || self.sync.blocks_appends() {
-            return Err(AppendError::Full(self.no_space("append")));
+            return Err(AppendError::Full(self.local.no_space("append")));
         }
         if let Some(current) = self.epochs.newest()
             && epoch < current
@@ -71,30 +70,20 @@ impl Log {
             }
         }
         self.producers.validate_transaction(batch.facts())?;
-        let rolled = self.roll_is_due(batch, now_ms);
+        let rolled = self.local.roll_is_due(batch, self.may_roll(), now_ms);
         if rolled {
-            self.roll_segment(now_ms)
+            self.roll_to(self.local.segments.next_no(), now_ms)
                 .map_err(|error| self.on_append_error(error))?;
         }
         let base = self.end();
-        batch.assign(self.crc_seed, base, epoch);
-        let file = self.last_mut().cache_mut().file.clone();
-        let file = file.expect("the active segment keeps its file open");
-        let position = file
-            .append(&[batch.bytes()])
-            .map_err(|error| self.on_append_error(error))?;
-        let segment = self.last();
-        assert_eq!(
-            position,
-            segment.len,
-            "{} was modified outside this log",
-            segment.name()
-        );
+        batch.assign(self.local.dir.crc_seed, base, epoch);
+        let written = self.local.segments.active_mut().append(batch.bytes());
+        let position = written.map_err(|error| self.on_append_error(error))?;
         let head = BatchHead {
             first_offset: base.plus(u64::from(batch.facts().base_delta)),
             facts: batch.facts().clone(),
         };
-        self.active.last_fingerprint = Some(fingerprint(batch.bytes()));
+        self.local.active.last_fingerprint = Some(fingerprint(batch.bytes()));
         self.journaled.on_append(batch.bytes());
         self.on_appended(&head, position, now_ms);
         self.check();
@@ -151,15 +140,6 @@ impl Log {
         Ok(())
     }
 
-    /// Builds the `Full` error for an operation `op` that must wait for space or for a sync job.
-    pub(super) fn no_space(&self, op: &'static str) -> DiskError {
-        DiskError {
-            op,
-            path: self.last().path(&self.dir),
-            kind: DiskErrorKind::Full,
-        }
-    }
-
     fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.epochs.assign(epoch, start) {
             self.meta.mark_dirty_if(!self.meta_is_default());
@@ -167,7 +147,7 @@ impl Log {
     }
 
     /// Converts a disk error: `Full` changed nothing, any other error takes the log offline.
-    fn on_append_error(&mut self, error: highwater_runtime::DiskError) -> AppendError {
+    pub(super) fn on_append_error(&mut self, error: DiskError) -> AppendError {
         let rejected = AppendError::from_disk(error);
         if let AppendError::Failed(error) = &rejected {
             self.fail(error.clone());
@@ -178,43 +158,9 @@ impl Log {
     /// Updates the log's state after the batch `head` was written at `position`, the previous end
     /// of the active segment. Used by leaders and followers.
     pub(super) fn on_appended(&mut self, head: &BatchHead, position: u64, now_ms: i64) {
-        let (every, start) = (self.config.index_bytes, self.last().start);
-        let entry = IndexEntry {
-            offset_delta: delta(head.base_offset(), start),
-            position: u32::try_from(position).expect("rolling keeps segments below 4 GiB"),
-            max_before: if self.last().is_empty() {
-                i64::MIN
-            } else {
-                self.active.max_timestamp
-            },
-        };
-        let no = self.last().no;
-        if position >= self.active.kv_due {
-            self.active.kv_due = position + KV_BYTES.get();
-            self.index_store.put(no, entry);
-        }
-        let active = &mut self.active;
-        if active.first_append_ms.is_none() {
-            active.first_append_ms = Some(now_ms);
-            active.first_timestamp = head.facts.max_timestamp;
-        }
-        active.max_timestamp = active.max_timestamp.max(head.facts.max_timestamp);
+        self.local.on_appended(head, position, now_ms);
         self.producers.appended(head);
         self.snapshots.since_bytes += head.len() as u64;
-        let is_encoded = self.config.packing.batch_codec.of(&head.facts).is_some();
-        let segment = self.last_mut();
-        if let Some(index) = &mut segment.cache_mut().index {
-            index.maybe_append(entry, every);
-        }
-        segment.len = position + head.len() as u64;
-        segment.end = head.end_offset();
-        segment.size.on_append(head);
-        if is_encoded {
-            segment.partial.wanted_len = segment.len;
-        }
-        if segment.len / STORE_INTERVAL_BYTES.get() != position / STORE_INTERVAL_BYTES.get() {
-            self.store_size(self.segments.len() - 1);
-        }
         self.assign_epoch(head.facts.leader_epoch, head.base_offset());
     }
 }

@@ -9,8 +9,8 @@ impl Log {
     /// Prepares a clean shutdown. The caller then runs sync jobs until [`Log::begin_sync`] returns
     /// `None`. From then on [`Log::checkpoint`] is clean until the next append.
     pub fn close(&mut self) {
-        self.discard_partial_files();
-        if self.failed.is_none() {
+        self.local.discard_partial_files();
+        if self.local.failed.is_none() {
             if !self.producers.never_wrote() {
                 self.take_snapshot();
             }
@@ -31,7 +31,7 @@ impl Log {
             return LogCheckpoint {
                 clean: false,
                 log_start: opened.log_start.max(self.meta.durable_start()),
-                next_segment: self.next_segment,
+                next_segment: self.local.segments.next_no(),
                 ..opened
             };
         }
@@ -41,7 +41,7 @@ impl Log {
     /// The checkpoint that holds once the records in the journal are fsynced too.
     pub(super) fn checkpoint_at_sync_point(&self) -> LogCheckpoint {
         let point = self.sync.recovery_point();
-        let last = self.last();
+        let last = self.local.segments.active();
         let is_whole = point.segment == last.no
             && point.position == last.len
             && point.offset == last.end
@@ -53,7 +53,7 @@ impl Log {
         LogCheckpoint {
             clean: is_whole
                 && is_replayed
-                && self.failed.is_none()
+                && self.local.failed.is_none()
                 && !self.sync.is_tail_unverified(),
             segment: point.segment,
             position: point.position,
@@ -61,7 +61,7 @@ impl Log {
             // Use the durable log start offset, not a newer one that a crash could undo: the next
             // startup deletes the segments below this value.
             log_start: self.meta.durable_start(),
-            next_segment: self.next_segment,
+            next_segment: self.local.segments.next_no(),
             max_timestamp: point.max_timestamp,
             first_timestamp: point.first_timestamp,
             producers_empty: point.producers_empty,

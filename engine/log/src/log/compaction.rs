@@ -3,18 +3,15 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use highwater_record::{
-    BatchEdit, BatchHead, BatchKind, BatchRewriter, StoredBatch, write_placeholder,
-};
-use highwater_runtime::FileBackend;
-use highwater_types::{CompactionState, EpochEnd, Offset, Position};
+use highwater_record::{BatchEdit, BatchHead, BatchRewriter, StoredBatch, write_placeholder};
+use highwater_types::{CompactionState, Offset, Position};
 
 use super::Log;
-use super::open::Files;
-use super::seek::LocatedBatch;
+use super::meta_file::MetaFile;
 use crate::cleaner::FirstTombstone;
 use crate::error::ReadError;
 use crate::meta::PartitionMeta;
+use crate::partition_dir::Files;
 use crate::producer_state::ALL_FORGOTTEN;
 
 /// The compaction state of a log.
@@ -46,6 +43,39 @@ impl Default for Compaction {
 }
 
 impl Compaction {
+    /// The state, with `clean` and `purged` limited to what is durable.
+    pub(super) fn durable(&self) -> CompactionState {
+        let Compaction {
+            state, published, ..
+        } = *self;
+        let clean = published.map_or(state.clean, |it| it.clean.min(state.clean));
+        CompactionState {
+            clean,
+            // Only an empty follower raises both at once, and it appends nothing before the fsync.
+            purged: state.purged.min(clean),
+            ..state
+        }
+    }
+
+    /// Changes the state, for the next sync job to write. Returns whether `state` is durable already.
+    pub(super) fn set(&mut self, state: CompactionState, meta: &mut MetaFile) -> bool {
+        assert!(state.is_valid(), "invalid compaction state {state:?}");
+        if state.clean < self.state.clean {
+            self.invalidate_passes();
+        }
+        if state != self.state {
+            self.state = state;
+            meta.mark_dirty();
+        }
+        // A sync job in progress may be writing another state.
+        self.published == Some(state) && self.in_flight.is_none_or(|it| it == state)
+    }
+
+    /// Makes the cleaner passes in progress fail with `CleanError::Changed`.
+    pub(super) fn invalidate_passes(&mut self) {
+        self.version = Arc::default();
+    }
+
     /// Whether `partition.meta` may claim that more of the log is clean than is.
     pub(super) fn is_overstated(&self) -> bool {
         self.published.is_none_or(|it| it.clean > self.state.clean)
@@ -67,30 +97,21 @@ impl Log {
     /// What compaction has done to this log. `clean` counts only once it is durable.
     #[must_use]
     pub fn compaction(&self) -> CompactionState {
-        let Compaction {
-            state, published, ..
-        } = self.compaction;
-        let clean = published.map_or(state.clean, |it| it.clean.min(state.clean));
-        CompactionState {
-            clean,
-            // Only an empty follower raises both at once, and it appends nothing before the fsync.
-            purged: state.purged.min(clean),
-            ..state
-        }
+        self.compaction.durable()
     }
 
     /// Whether the topic is compacted or the log holds compacted batches. Its segments may then
     /// differ from those of other replicas.
     #[must_use]
     pub fn is_compacted(&self) -> bool {
-        self.config.compaction.is_some() || self.compaction.state.basis.is_some()
+        self.local.config.compaction.is_some() || self.compaction.state.basis.is_some()
     }
 
     /// Whether the log has neither batches nor open transactions.
     #[must_use]
     pub fn is_blank(&self) -> bool {
         self.producers.transactions.first_open().is_none()
-            && self.segments.iter().all(|segment| segment.is_empty())
+            && self.local.segments.iter().all(|segment| segment.is_empty())
     }
 
     /// The compaction state including changes that are not durable yet.
@@ -116,22 +137,7 @@ impl Log {
                 delete_horizon: 0,
             });
         }
-        self.set_compaction(state)
-    }
-
-    /// Returns whether `state` is durable already.
-    pub(super) fn set_compaction(&mut self, state: CompactionState) -> bool {
-        assert!(state.is_valid(), "invalid compaction state {state:?}");
-        if state.clean < self.compaction.state.clean {
-            self.compaction.version = Arc::default();
-        }
-        if state != self.compaction.state {
-            self.compaction.state = state;
-            self.meta.mark_dirty();
-        }
-        // A sync job in progress may be writing another state.
-        self.compaction.published == Some(state)
-            && self.compaction.in_flight.is_none_or(|it| it == state)
+        self.compaction.set(state, &mut self.meta)
     }
 
     /// Limits the compaction state to the records below `end`, after later ones were lost or
@@ -144,23 +150,15 @@ impl Log {
         self.compaction
             .first_tombstone
             .take_if(|first| first.offset >= end);
-        self.set_compaction(CompactionState {
+        let clamped = CompactionState {
             clean: state.clean.min(end),
             purged: state.purged.min(end),
-            basis: (end > Offset::ZERO).then(|| self.epoch_end_at(end)),
+            basis: (end > Offset::ZERO).then(|| self.epochs.epoch_end_at(end)),
             ..state
-        });
+        };
+        self.compaction.set(clamped, &mut self.meta);
         self.sync.block_appends();
         self.sync.invalidate_job();
-    }
-
-    /// `end` with the leader epoch of the record before it.
-    pub(super) fn epoch_end_at(&self, end: Offset) -> EpochEnd {
-        let epoch = self.epochs.epoch_at(Offset(end.0.saturating_sub(1)));
-        EpochEnd {
-            epoch: epoch.unwrap_or_default(),
-            end_offset: end,
-        }
     }
 
     /// Restores the compaction state from `meta`, after the segments were loaded.
@@ -170,17 +168,19 @@ impl Log {
         files: &mut Files,
         is_clean: bool,
     ) {
-        let rewritten = self.segments.iter().rposition(|it| it.generation > 0);
+        let rewritten = self.local.segments.iter().rposition(|it| it.generation > 0);
         if let Some(meta) = meta {
             self.compaction.state = meta.compaction;
             self.compaction.first_tombstone = meta.first_tombstone;
-        } else if let Some(next) = rewritten.and_then(|at| self.segments.get(at + 1)) {
+        } else if let Some(next) = rewritten.and_then(|at| self.local.segments.get(at + 1)) {
             // The whole log counts as dirty again. Older snapshots may list aborted transactions
             // whose markers were removed, which would hide later committed records.
             let end = next.start;
-            self.compaction.state.basis = Some(self.epoch_end_at(end));
+            self.compaction.state.basis = Some(self.epochs.epoch_end_at(end));
             for offset in files.snapshots.extract_if(.., |offset| *offset <= end) {
-                super::retain::try_remove(&self.disk, &self.snapshot_path(offset));
+                self.local
+                    .dir
+                    .try_remove(&self.local.dir.snapshot_path(offset));
             }
         }
         self.compaction.published = Some(self.compaction.state);
@@ -199,12 +199,14 @@ impl Log {
     #[must_use]
     pub fn skip_removed(&self, mut from: Offset, limit: Offset) -> Offset {
         // A log that was imported from Kafka has placeholders before its first pass.
-        while from < self.compaction.state.end() || self.config.compaction.is_some() {
+        while from < self.compaction.state.end() || self.local.config.compaction.is_some() {
             // The read that follows reports any error.
-            let Ok(found) = self.seek(&self.segments[self.segment_at(from)], from) else {
+            let Ok(found) = self.local.seek(self.local.segments.containing(from), from) else {
                 break;
             };
-            if found.head.end_offset() >= limit || self.has_frame_from(&found, from) {
+            if found.head.end_offset() >= limit
+                || found.has_frame_from(from, self.local.dir.crc_seed)
+            {
                 break;
             }
             from = found.head.end_offset();
@@ -212,37 +214,25 @@ impl Log {
         from
     }
 
-    fn has_frame_from(&self, found: &LocatedBatch, from: Offset) -> bool {
-        let head = &found.head;
-        if head.facts.kind == BatchKind::Placeholder {
-            return false;
-        }
-        if head.first_offset >= from || !head.facts.has_gaps() {
-            return true;
-        }
-        let Ok(bytes) = found.file.view(found.at, head.len()) else {
-            return true;
-        };
-        let Ok(Some(batch)) = StoredBatch::parse(&bytes, Position(found.at), self.crc_seed) else {
-            return true;
-        };
-        let mut frames = batch.verified_frames();
-        frames.any(|frame| frame.map_or(true, |frame| frame.offset >= from))
-    }
-
     /// If the leader's `bytes` start with a placeholder that this log ends in, returns them with the
     /// placeholder cut to start at the log end offset.
     pub(super) fn cut_leading_gap(&self, bytes: &[u8]) -> Option<BytesMut> {
-        if self.compaction.state.end() <= self.end() || self.start == self.end() {
+        if self.compaction.state.end() <= self.end() || self.local.start == self.end() {
             return None;
         }
-        let head = BatchHead::parse(bytes, Position(0), self.crc_seed).ok()??;
+        let head = BatchHead::parse(bytes, Position(0), self.local.dir.crc_seed).ok()??;
         let (end, epoch) = (self.end(), head.facts.leader_epoch);
         if !head.is_gap() || end <= head.base_offset() || end >= head.end_offset() {
             return None;
         }
         let mut cut = BytesMut::with_capacity(bytes.len());
-        write_placeholder(self.crc_seed, end..head.end_offset(), epoch, None, &mut cut);
+        write_placeholder(
+            self.local.dir.crc_seed,
+            end..head.end_offset(),
+            epoch,
+            None,
+            &mut cut,
+        );
         cut.extend_from_slice(bytes.get(head.len()..)?);
         Some(cut)
     }
@@ -267,9 +257,9 @@ impl Log {
             committed,
         } = limits;
         let bytes = self.repair_read(from, max_bytes)?;
-        let (mut state, mut rest) = (self.compaction(), &bytes[..]);
+        let (mut state, mut rest) = (self.compaction.durable(), &bytes[..]);
         let (mut out, mut rewriter) = (BytesMut::new(), BatchRewriter::default());
-        while let Ok(Some(batch)) = StoredBatch::parse(rest, Position(0), self.crc_seed) {
+        while let Ok(Some(batch)) = StoredBatch::parse(rest, Position(0), self.local.dir.crc_seed) {
             rest = &rest[batch.bytes.len()..];
             let (base, end) = (batch.head.base_offset(), batch.head.end_offset());
             let producer = batch.head.facts.transactional_producer();
@@ -291,7 +281,7 @@ impl Log {
                 ..BatchEdit::unchanged(&batch.head.facts)
             };
             rewriter.write(&batch, &survivors, edit, &mut out);
-            state.extend_basis(Some(self.epoch_end_at(committed)));
+            state.extend_basis(Some(self.epochs.epoch_end_at(committed)));
         }
         Ok((out.freeze(), state))
     }

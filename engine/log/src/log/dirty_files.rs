@@ -4,7 +4,7 @@ use highwater_types::SegmentNo;
 
 /// The directories and truncated files that are not durable. A sync job takes the whole value.
 #[derive(Debug, Default)]
-pub(super) struct DirtyFiles {
+pub(crate) struct DirtyFiles {
     /// Segments whose files were truncated since their last fsync.
     truncated: Vec<SegmentNo>,
     /// The partition directory's entries changed since its last fsync.
@@ -31,7 +31,7 @@ impl DirtyFiles {
     }
 
     /// Records that a file in the partition directory was created, renamed or removed.
-    pub(super) fn mark_dir(&mut self) {
+    pub(crate) fn mark_dir(&mut self) {
         self.has_dir = true;
     }
 

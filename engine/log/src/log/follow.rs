@@ -1,11 +1,10 @@
 //! Follower operations: adopting the leader's log start offset, and resetting the log to it.
 
-use std::sync::Arc;
-
 use highwater_runtime::{DiskError, DiskErrorKind};
 use highwater_types::{Offset, SegmentNo};
 
 use super::Log;
+use super::sync_progress::SyncPoint;
 use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
 use crate::producer_state::ProducerState;
@@ -21,9 +20,10 @@ impl Log {
     /// After `Full` nothing changed. After any other error the log is offline: reopen it.
     pub fn reset_to(&mut self, start: Offset, now_ms: i64) -> Result<(), LogError> {
         self.ensure_writable("restart")?;
-        let is_there = self.segments.len() == 1 && self.start == start && self.end() == start;
+        let is_there =
+            self.local.segments.len() == 1 && self.local.start == start && self.end() == start;
         if !is_there {
-            let done = self.reset_segments(self.next_segment, start, now_ms);
+            let done = self.reset_segments(self.local.segments.next_no(), start, now_ms);
             self.offline_unless_full(done.map_err(LogError::Disk))?;
             self.sync.block_appends();
         }
@@ -45,8 +45,8 @@ impl Log {
         let end = self.end();
         if start <= end {
             self.advance_start(start);
-        } else if self.start == end {
-            let created_ms = self.last().created_ms;
+        } else if self.local.start == end {
+            let created_ms = self.local.segments.active().created_ms;
             self.reset_to(start, created_ms)?;
         } else {
             return Err(LogError::PastEnd {
@@ -55,7 +55,7 @@ impl Log {
             });
         }
         self.check();
-        Ok(self.start)
+        Ok(self.local.start)
     }
 
     /// Creates segment `no` at `start` and removes all other segments from the log.
@@ -68,17 +68,18 @@ impl Log {
         start: Offset,
         created_ms: i64,
     ) -> Result<(), DiskError> {
-        self.add_segment(no, start, created_ms)?;
-        let next = self.segments.pop().expect("a segment was added");
-        for old in std::mem::take(&mut self.segments) {
+        self.local
+            .add_segment(no, start, created_ms, &mut self.dirty)?;
+        let added = self.local.segments.len() - 1;
+        for old in self.local.segments.remove_range(..added) {
             self.discard_segment(&old);
         }
-        self.segments.push(next);
         self.removals.on_reset();
-        self.compaction.version = Arc::default();
+        self.compaction.invalidate_passes();
         let needs_meta = self.meta.durable_start() != start;
-        self.sync.on_reset(self.start_of_segment(0), needs_meta);
-        self.start = start;
+        self.sync
+            .on_reset(SyncPoint::start_of(&self.local.segments[0]), needs_meta);
+        self.local.start = start;
         self.epochs.truncate_end(start);
         self.meta.on_reset();
         Ok(())
@@ -88,22 +89,22 @@ impl Log {
     /// this log starts. Stale producer state would reject valid batches.
     pub(super) fn clear_derived_state(&mut self) {
         self.epochs = LeaderEpochCache::default();
-        self.producers = match self.start {
+        self.producers = match self.local.start {
             Offset::ZERO => ProducerState::default(),
             _ => ProducerState::unknown(),
         };
-        self.drop_snapshots(|_| true);
-        self.active.last_fingerprint = Some(0);
+        self.snapshots.remove_if(|_| true, &mut self.dirty);
+        self.local.active.last_fingerprint = Some(0);
         self.meta.mark_dirty_if(!self.meta_is_default());
     }
 
     /// Returns an error if the log is offline, or if an fsync cannot make its tail durable.
     pub(super) fn ensure_writable(&self, op: &'static str) -> Result<(), LogError> {
-        if let Some(error) = &self.failed {
+        if let Some(error) = &self.local.failed {
             return Err(LogError::Failed(error.clone()));
         }
         if self.sync.is_tail_unverified() {
-            return Err(LogError::Disk(self.no_space(op)));
+            return Err(LogError::Disk(self.local.no_space(op)));
         }
         Ok(())
     }

@@ -8,8 +8,9 @@ use highwater_journal::{AppendBuffer, Commit, Journal};
 use highwater_runtime::DiskError;
 use highwater_types::{SegmentNo, plant};
 
-use super::SyncPoint;
-use crate::{LogCheckpoint, SegmentFile};
+use super::sync_progress::SyncPoint;
+use crate::checkpoint::LogCheckpoint;
+use crate::packed::SegmentFile;
 
 /// What the journal holds of one log.
 #[derive(Default)]
@@ -92,7 +93,8 @@ impl Journaled {
     pub(super) fn add_to(
         &mut self,
         commit: &mut Commit,
-        (dir, file): (&str, &SegmentFile),
+        dir: &str,
+        file: &SegmentFile,
         synced: &SyncPoint,
         checkpoint: LogCheckpoint,
     ) -> bool {

@@ -1,8 +1,8 @@
 //! Leftovers: bytes and files that recovery and truncation leave after the log end, and the
 //! operations that must wait for their removal.
 
-use highwater_runtime::{DiskErrorKind, FileBackend};
-use highwater_types::{Offset, SegmentNo};
+use highwater_runtime::DiskErrorKind;
+use highwater_types::Offset;
 
 use super::Log;
 use super::pending_removals::Leftover;
@@ -21,18 +21,8 @@ impl Log {
     /// records: if a power loss then dropped only the active segment, the next segment would appear
     /// to follow those records.
     pub(super) fn may_roll(&self) -> bool {
-        self.last().is_empty() || self.removals.restorable_leftovers().next().is_none()
-    }
-
-    /// Whether the active segment is empty and the previous segment follows a truncation that is
-    /// not durable. See [`Log::may_roll`].
-    pub(super) fn is_second_after_truncation(&self) -> bool {
-        let Some(before) = self.segments.iter().rev().nth(1) else {
-            return false;
-        };
-        let is_cut =
-            |left: &Leftover| matches!(left, Leftover::Tail { no, .. } if *no == before.no);
-        self.last().is_empty() && !self.removals.restorable_leftovers().all(is_cut)
+        self.local.segments.active().is_empty()
+            || self.removals.restorable_leftovers().next().is_none()
     }
 
     /// Creates a new active segment if the last file has a torn tail, or later segments were
@@ -47,15 +37,25 @@ impl Log {
         lost: Option<Offset>,
         recovery: &mut Recovery,
     ) -> Result<(), LogError> {
-        let last = self.segments.len() - 1;
-        let (len, is_broken) = (self.last().len, self.last().broken.is_some());
-        let is_whole = self.file_len(last) == len && recovery.report.truncated_segments == 0;
-        let is_appendable = self.last().generation == 0 && self.last().packed.is_none();
+        let last = self.local.segments.len() - 1;
+        let (len, is_broken) = (
+            self.local.segments.active().len,
+            self.local.segments.active().broken.is_some(),
+        );
+        let is_whole =
+            self.local.segments[last].file_len() == len && recovery.report.truncated_segments == 0;
+        let is_appendable = self.local.segments.active().generation == 0
+            && self.local.segments.active().packed.is_none();
         if is_whole && !is_broken && lost.is_none() && is_appendable {
             return Ok(());
         }
-        let (active, start) = (self.active, lost.unwrap_or(self.end()));
-        match self.add_segment(self.next_segment, start, recovery.now_ms) {
+        let (active, start) = (self.local.active, lost.unwrap_or(self.end()));
+        match self.local.add_segment(
+            self.local.segments.next_no(),
+            start,
+            recovery.now_ms,
+            &mut self.dirty,
+        ) {
             Ok(()) => {}
             Err(error) if error.kind == DiskErrorKind::Full && lost.is_none() => {
                 recovery.report.no_space = true;
@@ -63,27 +63,26 @@ impl Log {
             }
             Err(error) => return Err(error.into()),
         }
-        let old = &mut self.segments[last];
+        let old = &mut self.local.segments[last];
         if is_broken {
             // Keep the corrupt file unchanged for inspection.
         } else if old.is_empty() && lost.is_none() {
-            self.removals.add_file(old.path(&self.dir), false);
-            self.segments.remove(last);
+            self.removals.add_file(old.path(), false);
+            self.local.segments.remove(last);
         } else {
             old.cache_mut().max_timestamp = Some(active.max_timestamp);
             self.removals.add_tail(old.no, len, false);
         }
-        self.join_segments();
+        self.local.segments.join();
         Ok(())
     }
 
     /// Schedules the file of `segment`, which is no longer in the log, for removal once its
     /// replacement is durable. A power loss before that restores the old log.
     pub(super) fn discard_segment(&mut self, segment: &Segment) {
-        self.removals
-            .add_file(segment.path(&self.dir), !segment.is_empty());
+        self.removals.add_file(segment.path(), !segment.is_empty());
         self.sync.invalidate_job();
-        self.index_store.delete_from(segment.no, 0);
+        self.local.index_store.delete_from(segment.no, 0);
     }
 
     /// Removes all leftovers. The segment that replaces them must be durable.
@@ -94,12 +93,25 @@ impl Log {
             // offset of the following segment.
             match leftover {
                 Leftover::Segment { path } if self.removals.keeps_leftovers => {
-                    let _ = self.disk.rename(&path, &format!("{path}.discarded"));
+                    let _ = self
+                        .local
+                        .dir
+                        .disk
+                        .rename(&path, &format!("{path}.discarded"));
                 }
                 Leftover::Segment { path } => {
-                    super::retain::try_remove(&self.disk, &path);
+                    self.local.dir.try_remove(&path);
                 }
-                Leftover::Tail { no, len } => self.truncate_tail(no, len),
+                Leftover::Tail { no, len } => {
+                    if self
+                        .local
+                        .segments
+                        .find(no)
+                        .is_some_and(|segment| segment.try_shorten(len))
+                    {
+                        self.dirty.mark_truncated(no);
+                    }
+                }
             }
         }
         self.removals.keeps_leftovers &= self.removals.has_leftovers();
@@ -108,18 +120,5 @@ impl Log {
     /// Keeps the segments that a reset has just discarded as `{no}.msg.discarded`, from the next sync job on.
     pub fn keep_discarded_segments(&mut self) {
         self.removals.keeps_leftovers = self.removals.has_leftovers();
-    }
-
-    /// A packed file cannot be shortened. Its tail stays, as after `truncate_keeping_files`.
-    fn truncate_tail(&mut self, no: SegmentNo, len: u64) {
-        let Some(segment) = self.segments.iter().find(|segment| segment.no == no) else {
-            return;
-        };
-        if let Ok(file) = segment.file(&self.disk, &self.dir)
-            && file.len() > len
-            && file.truncate(len).is_ok()
-        {
-            self.dirty.mark_truncated(no);
-        }
     }
 }

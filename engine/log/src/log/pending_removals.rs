@@ -2,6 +2,8 @@
 
 use highwater_types::{Offset, SegmentNo};
 
+use crate::segments::Segments;
+
 /// The pending removals of a log. They are of two kinds:
 ///
 /// - The files of segments that retention deleted. Each is removed after its delay, once the new
@@ -61,6 +63,17 @@ impl PendingRemovals {
     pub(super) fn restorable_leftovers(&self) -> impl Iterator<Item = &Leftover> {
         let leftovers = self.leftovers.iter();
         leftovers.filter_map(|(leftover, has_records)| has_records.then_some(leftover))
+    }
+
+    /// Whether the active segment is empty and the previous segment follows a truncation that is
+    /// not durable. See `Log::may_roll`.
+    pub(super) fn is_second_after_truncation(&self, segments: &Segments) -> bool {
+        let Some(before) = segments.iter().rev().nth(1) else {
+            return false;
+        };
+        let is_cut =
+            |left: &Leftover| matches!(left, Leftover::Tail { no, .. } if *no == before.no);
+        segments.active().is_empty() && !self.restorable_leftovers().all(is_cut)
     }
 
     /// The start offsets of the deleted segments that a power loss could restore into the log.

@@ -4,13 +4,14 @@
 use highwater_types::{Offset, ProducerId, ProducerPage};
 
 use super::Log;
-use crate::producer_state::{self, Transactions};
+use crate::producer_state;
+use crate::producer_state::Transactions;
 
 impl Log {
     /// Whether a power loss before the next sync job would lose producer state.
     #[must_use]
     pub fn has_unsynced_producers(&self) -> bool {
-        self.segments[0].start > Offset::ZERO
+        self.local.segments[0].start > Offset::ZERO
             && self.snapshots.durable.is_empty()
             && !self.snapshots.pending.is_empty()
     }
@@ -18,7 +19,7 @@ impl Log {
     /// Declares the producer state complete, because no replica can supply the rest. A producer
     /// without state may continue at any sequence number. Durable after the next sync job.
     pub fn accept_producer_loss(&mut self) {
-        if self.producers.missing_from.take().is_some() && self.failed.is_none() {
+        if self.producers.missing_from.take().is_some() && self.local.failed.is_none() {
             self.take_snapshot();
         }
     }
@@ -34,9 +35,9 @@ impl Log {
     ) -> Option<ProducerPage> {
         let mut rebuilt = None;
         if offset < self.end() && !self.producers.is_empty() {
-            let first = self.segments[0].start;
+            let first = self.local.segments[0].start;
             if first == Offset::ZERO || self.ensure_snapshot_covers(first, offset) {
-                rebuilt = self.producers_at(offset, |_| true).ok();
+                rebuilt = self.history().producers_at(offset, |_| true).ok();
             }
             if rebuilt.as_ref().is_none_or(|it| it.missing_from.is_some()) {
                 // Under load a follower may never be at the log end, but it passes a snapshot.
@@ -60,12 +61,13 @@ impl Log {
     #[must_use]
     pub fn install_producers(&mut self, page: &ProducerPage) -> bool {
         let end = self.end();
-        let is_wanted = self.failed.is_none() && self.producers.missing_from == Some(page.from);
+        let is_wanted =
+            self.local.failed.is_none() && self.producers.missing_from == Some(page.from);
         let snapshot = producer_state::decode(&page.snapshot);
         let Some(mut snapshot) = snapshot.filter(|it| is_wanted && it.offset == end) else {
             return false;
         };
-        if end < self.transactions_start() {
+        if end < self.history().transactions_start() {
             // The transactions have ended, and compaction may have removed their markers.
             snapshot.producers.transactions = Transactions::default();
         }
@@ -74,7 +76,7 @@ impl Log {
         if page.next.is_some() {
             return true;
         }
-        let first = self.segments[0].start;
+        let first = self.local.segments[0].start;
         self.replace_snapshots(|offset| *offset < first || *offset >= end);
         self.producers.missing_from.is_none()
     }
@@ -82,7 +84,7 @@ impl Log {
     /// Replaces the snapshots that satisfy `is_stale` with one at the log end. If that cannot be
     /// written, the producer state counts as missing.
     pub(super) fn replace_snapshots(&mut self, is_stale: impl Fn(&Offset) -> bool) {
-        self.drop_snapshots(is_stale);
+        self.snapshots.remove_if(is_stale, &mut self.dirty);
         // A sync job in progress may hold an earlier file with the same name.
         self.sync.invalidate_job();
         self.take_snapshot();

@@ -4,19 +4,15 @@
 use bytes::Bytes;
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_runtime::FileBackend;
-use highwater_types::{Knob, Offset, Position, SegmentNo};
+use highwater_types::{Offset, Position, SegmentNo};
 
 use super::Log;
-use super::seek::LocatedBatch;
 use crate::error::ReadError;
 use crate::index::delta;
+use crate::local_log::{LocatedBatch, PACKED_BYTES_MAX};
 use crate::scan::BatchScanner;
 use crate::segment::Segment;
 use crate::verified::VerifiedRanges;
-
-/// A read from a packed segment returns at most this many bytes, or one batch. They are copied under
-/// the log's lock, and must stay in the block cache between the prefetch and the read.
-pub(super) const PACKED_BYTES_MAX: Knob<usize> = Knob::new("log.packed.read.bytes", 2 << 20);
 
 /// Complete batches that may still need checksum verification before they are served.
 ///
@@ -83,7 +79,7 @@ impl Log {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<UnverifiedSlice, ReadError> {
-        self.find_from(self.start, from, limit, max_bytes, at_least_one)
+        self.find_from(self.local.start, from, limit, max_bytes, at_least_one)
     }
 
     /// Like [`Log::find`], with `start` in place of the log start offset.
@@ -104,12 +100,12 @@ impl Log {
             });
         }
         // An offline log serves only durable records.
-        let end = if self.failed.is_some() {
+        let end = if self.local.failed.is_some() {
             self.sync.point().offset
         } else {
             end
         };
-        let segment = &self.segments[self.segment_at(from)];
+        let segment = self.local.segments.containing(from);
         let limit = limit.min(end).min(segment.end);
         let empty = UnverifiedSlice {
             slice: ReadSlice {
@@ -124,7 +120,7 @@ impl Log {
         if from >= limit {
             return Ok(empty);
         }
-        let first = self.seek(segment, from)?;
+        let first = self.local.seek(segment, from)?;
         let fits = at_least_one || first.head.len() <= max_bytes;
         if !fits || first.head.end_offset() > limit {
             return Ok(empty);
@@ -134,7 +130,7 @@ impl Log {
             Some(_) => max_bytes.min(PACKED_BYTES_MAX.get()),
             None => max_bytes,
         };
-        let (end_at, end) = self.extent(segment, &first, limit, max_bytes);
+        let (end_at, end) = segment.extent(&first, limit, max_bytes);
         let bytes = first.file.view(at, (end_at - at) as usize)?;
         let slice = ReadSlice {
             bytes,
@@ -146,42 +142,38 @@ impl Log {
         let verified = segment.cache().verified.clone();
         // Verify sealed segments on every read: any process may have reloaded the page cache with
         // different bytes from disk, and most consumers do not check CRCs.
-        let is_trusted = segment.no == self.last().no && verified.covers(at, end_at);
+        let is_trusted = self.local.segments.is_active(segment) && verified.covers(at, end_at);
         let unchecked = (!is_trusted).then(|| Unchecked {
-            path: segment.path(&self.dir),
-            seed: self.crc_seed,
+            path: segment.path(),
+            seed: self.local.dir.crc_seed,
             verified,
         });
         Ok(UnverifiedSlice { slice, unchecked })
     }
+}
 
+impl Segment {
     /// The end of the last batch from `first` on that fits, as position and offset.
-    fn extent(
-        &self,
-        segment: &Segment,
-        first: &LocatedBatch,
-        limit: Offset,
-        max_bytes: usize,
-    ) -> (u64, Offset) {
+    fn extent(&self, first: &LocatedBatch, limit: Offset, max_bytes: usize) -> (u64, Offset) {
         let target = first.at.saturating_add(max_bytes as u64);
         let mut fits = (first.at + first.head.len() as u64, first.head.end_offset());
-        let limit_delta = delta(limit, segment.start);
-        let entry = segment
+        let limit_delta = delta(limit, self.start);
+        let entry = self
             .cache()
             .index
             .as_ref()
             .and_then(|i| i.floor_position(target, limit_delta));
         if let Some(entry) = entry
             && u64::from(entry.position) > fits.0
-            && self.entry_is_valid(segment, &first.file, entry) == Ok(true)
+            && self.entry_is_valid(&first.file, entry) == Ok(true)
         {
             fits = (
                 u64::from(entry.position),
-                segment.start.plus(entry.offset_delta.into()),
+                self.start.plus(entry.offset_delta.into()),
             );
         }
         let mut hops =
-            BatchScanner::new(&first.file, fits.0, segment.len, self.crc_seed).until(segment.end);
+            BatchScanner::new(&first.file, fits.0, self.len, self.dir.crc_seed).until(self.end);
         // Corruption ends the slice here. The next read starts at it and reports it.
         while let Ok(Some((at, head))) = hops.next() {
             let end_at = at + head.len() as u64;
@@ -216,16 +208,11 @@ impl UnverifiedSlice {
 
     /// Makes [`UnverifiedSlice::verify`] verify all bytes, even those already verified in
     /// `segment`.
-    pub(super) fn force_verification(
-        mut self,
-        segment: &Segment,
-        dir: &str,
-        seed: CrcSeed,
-    ) -> Self {
+    pub(super) fn force_verification(mut self, segment: &Segment) -> Self {
         if !self.slice.bytes.is_empty() {
             self.unchecked = Some(Unchecked {
-                path: segment.path(dir),
-                seed,
+                path: segment.path(),
+                seed: segment.dir.crc_seed,
                 verified: segment.cache().verified.clone(),
             });
         }

@@ -8,18 +8,14 @@
 //! it.
 
 use highwater_record::CrcSeed;
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, File};
 use highwater_types::{Offset, SealedSegment, SegmentNo, TopicId, TopicIdPartition};
 
 use super::Log;
 use crate::content::{Corruption, SegmentVerifier};
 use crate::epochs::EpochEntry;
-use crate::scan::BatchScanner;
-use crate::segment::{FIRST_BATCH_AT, Segment, path, read_header};
-use crate::verified::VerifiedRanges;
-
-/// The suffix of the temporary file, until it is complete.
-pub(crate) const SUFFIX: &str = ".repair";
+use crate::partition_dir::REPAIR_SUFFIX;
+use crate::segment::Segment;
 
 /// The reason why a segment was not replaced. The old file is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,7 +83,7 @@ impl Replacement {
         wanted: SealedSegment,
         seed: CrcSeed,
     ) -> Result<Self, DiskError> {
-        let (temporary, file) = TempFile::create(disk, dir, wanted.no, SUFFIX)?;
+        let (temporary, file) = TempFile::create(disk, dir, wanted.no, REPAIR_SUFFIX)?;
         Ok(Self {
             topic_id,
             partition,
@@ -191,7 +187,8 @@ impl TempFile {
 
     /// Gives the file the segment's name.
     pub(crate) fn rename(&mut self) -> Result<(), DiskError> {
-        self.disk.rename(&self.path(), &path(&self.dir, self.no))?;
+        self.disk
+            .rename(&self.path(), &crate::segment::path(&self.dir, self.no))?;
         self.exists = false;
         Ok(())
     }
@@ -219,13 +216,13 @@ impl Log {
         if !self.may_replace_file(&wanted) {
             return Err(ReplaceError::Changed(wanted.no));
         }
-        let of = TopicIdPartition::new(self.topic_id, self.name.partition);
+        let of = TopicIdPartition::new(self.local.dir.topic_id, self.local.dir.name.partition);
         Ok(Replacement::new(
-            &self.disk,
-            &self.dir,
+            &self.local.dir.disk,
+            &self.local.dir.path,
             of,
             wanted,
-            self.crc_seed,
+            self.local.dir.crc_seed,
         )?)
     }
 
@@ -245,30 +242,41 @@ impl Log {
         self.merge_epochs(&new.epochs, wanted.no, wanted.start, wanted.end);
         let published = new.publish();
         let len = published.is_ok().then_some(wanted.bytes.into());
-        self.reload_segment(wanted.no, len);
+        self.local.reload_segment(wanted.no, len);
+        self.check();
         Ok(published?)
     }
 
     /// Records that the sealed segment `no` is fully verified. If it was not served because its
     /// header was unreadable, it is served from now on.
     pub fn segment_verified(&mut self, no: SegmentNo) {
-        let mut segments = self.segments.iter();
+        let mut segments = self.local.segments.iter();
         let is_packed = self
-            .open_segment_file(no)
+            .local
+            .dir
+            .open_segment_file(no, &self.local.config.packing.blocks)
             .map(|it| it.packed_len().is_some());
         // After I/O errors during a swap or a repair, the format may have been mistaken.
         let is_mistaken = |one: &Segment| is_packed == Ok(one.packed.is_none());
         let broken =
             segments.find(|one| one.no == no && (one.broken.is_some() || is_mistaken(one)));
         if let Some((len, start, end)) = broken.map(|one| (one.len, one.start, one.end)) {
-            self.reload_segment(no, Some(len));
-            let len = self.sealed(no).map_or(len, |one| one.len);
+            self.local.reload_segment(no, Some(len));
+            self.check();
+            let len = self
+                .local
+                .segments
+                .find_sealed(no)
+                .map_or(len, |one| one.len);
             // The epoch cache was loaded without this segment.
-            let epochs = self.epochs_of(no, len, end);
+            let epochs = self
+                .local
+                .dir
+                .epochs_of(no, len, end, &self.local.config.packing.blocks);
             self.merge_epochs(&epochs, no, start, end);
         }
         // Corruption that stopped packing or shortened the block table was only a bad read.
-        for one in self.segments.iter_mut().filter(|one| one.no == no) {
+        for one in self.local.segments.iter_mut().filter(|one| one.no == no) {
             one.stays_plain = false;
             if one.packed.is_some() {
                 let cache = one.cache_mut();
@@ -276,25 +284,6 @@ impl Log {
             }
         }
         self.rebuild_transactions(no);
-    }
-
-    /// The epochs in the first `len` bytes of segment `no`, which ends at `end`, each with its
-    /// first offset there.
-    fn epochs_of(&self, no: SegmentNo, len: u64, end: Offset) -> Vec<EpochEntry> {
-        let mut epochs: Vec<EpochEntry> = Vec::new();
-        if let Ok(file) = self.open_segment_file(no) {
-            let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len, self.crc_seed).until(end);
-            while let Ok(Some((_, head))) = hops.next() {
-                let epoch = head.facts.leader_epoch;
-                if epochs.last().is_none_or(|last| last.epoch != epoch) {
-                    epochs.push(EpochEntry {
-                        epoch,
-                        start: head.base_offset(),
-                    });
-                }
-            }
-        }
-        epochs
     }
 
     /// Merges the epochs of segment `no`, `[start, end)`, into the epoch cache. A sync job writes
@@ -310,66 +299,36 @@ impl Log {
         let mut changed = self.epochs.merge_segment(found, start, end)
             || end == self.end() && self.epochs.fill_if_empty(found);
         self.meta.mark_dirty_if(changed);
-        let at = self.segments.iter().position(|one| one.no == no);
+        let at = self.local.segments.iter().position(|one| one.no == no);
         let mut before = at.unwrap_or(0);
         // The epochs of a previously repaired earlier segment may fit only now.
-        while changed && before > 0 && self.segments[before - 1].broken.is_none() {
+        while changed && before > 0 && self.local.segments[before - 1].broken.is_none() {
             before -= 1;
-            let one = &self.segments[before];
-            let found = self.epochs_of(one.no, one.len, one.end);
+            let one = &self.local.segments[before];
+            let found = self.local.dir.epochs_of(
+                one.no,
+                one.len,
+                one.end,
+                &self.local.config.packing.blocks,
+            );
             changed = self.epochs.merge_segment(&found, one.start, one.end);
         }
-        self.epochs.truncate_start(self.start);
-    }
-
-    /// Drops all cached state of segment `no`, whose file may have been replaced. `len` is the
-    /// length of its valid data, if known.
-    fn reload_segment(&mut self, no: SegmentNo, len: Option<u64>) {
-        let file = self.open_segment_file(no);
-        let header = file
-            .as_ref()
-            .map(|file| read_header(file, file.len()).ok().flatten());
-        let segment = self.segments.iter_mut().find(|one| one.no == no);
-        let segment = segment.expect("the caller checked that the segment exists");
-        let mut len = len;
-        let was_packed = segment.packed.is_some();
-        match file.clone() {
-            Ok(file) => {
-                len = file.packed_len().map_or(len, |_| Some(file.len()));
-                segment.set_file(file);
-            }
-            // A repair writes a plain file. If this is wrong, reads fail and cause a scrub.
-            Err(_) => segment.packed = None,
-        }
-        segment.forget_content();
-        segment.is_backlog |= was_packed;
-        if let Some(len) = len
-            && let Ok(Some(header)) = header
-        {
-            segment.broken = None;
-            segment.created_ms = header.created_ms;
-            segment.generation = header.generation;
-            segment.len = len;
-        }
-        let cache = segment.cache_mut();
-        cache.drop_index();
-        (cache.file, cache.max_timestamp) = (None, None);
-        cache.verified = VerifiedRanges::default();
-        self.index_store.delete_from(no, 0);
-        self.check();
+        self.epochs.truncate_start(self.local.start);
     }
 
     /// Whether `wanted` is a sealed segment of this log that recovery will not scan again and that
     /// has no pending truncation. A compacted log is repaired through [`Log::swap_segment`].
     fn may_replace_file(&self, wanted: &SealedSegment) -> bool {
         let same = self
-            .sealed(wanted.no)
+            .local
+            .segments
+            .find_sealed(wanted.no)
             .is_some_and(|segment| wanted.is(segment.no, segment.start, segment.end));
         let is_settled = !self.removals.has_leftovers() && !self.dirty.has_truncated(wanted.no);
         let is_original = self.compaction.state.basis.is_none();
         same && is_settled
             && is_original
-            && self.failed.is_none()
+            && self.local.failed.is_none()
             && wanted.no < self.sync.point().segment
     }
 }

@@ -7,13 +7,11 @@ use highwater_runtime::{DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{LeaderEpoch, Offset, Position, SegmentBoundary, SegmentNo};
 
 use super::Log;
-use super::roll::SEGMENT_OFFSETS_MAX;
+use super::sync_progress::SyncPoint;
 use crate::error::{ReadError, ReplicaError};
+use crate::local_log::SEGMENT_OFFSETS_MAX;
 use crate::scan::fingerprint;
 use crate::segment::{FIRST_BATCH_AT, SEGMENT_BYTES_MAX};
-
-/// No log has this many segments, so a larger segment number is corrupt.
-const SEGMENT_NO_MAX: u64 = 1 << 48;
 
 /// Batches read for a follower fetch. They are a copy, so the file may be truncated at any time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,11 +50,11 @@ impl Log {
     /// served.
     pub fn replica_read(&self, from: Offset, max_bytes: usize) -> Result<ReplicaSlice, ReadError> {
         let mut found = self.find(from, self.end(), max_bytes, true)?.copied();
-        let segment = &self.segments[self.segment_at(from)];
-        if segment.no != self.last().no {
+        let segment = self.local.segments.containing(from);
+        if !self.local.segments.is_active(segment) {
             // A lagging follower reads bytes that were evicted from the page cache since they were
             // written or verified.
-            found = found.force_verification(segment, &self.dir, self.crc_seed);
+            found = found.force_verification(segment);
         }
         let slice = found.verify()?;
         Ok(ReplicaSlice {
@@ -73,19 +71,11 @@ impl Log {
     /// # Errors
     /// See [`ReadError`].
     pub fn repair_read(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
-        let first = self.segments[0].start;
+        let first = self.local.segments[0].start;
         let found = self.find_from(first, from, self.end(), max_bytes, true)?;
-        let segment = &self.segments[self.segment_at(from)];
-        let found = found
-            .copied()
-            .force_verification(segment, &self.dir, self.crc_seed);
+        let segment = self.local.segments.containing(from);
+        let found = found.copied().force_verification(segment);
         Ok(found.verify()?.bytes)
-    }
-
-    /// The number, start offset and creation time of the active segment.
-    #[must_use]
-    pub fn active_segment(&self) -> SegmentBoundary {
-        self.last().descriptor()
     }
 
     /// Appends the leader's stored batches `bytes` unchanged; `bytes` may be empty. Kafka:
@@ -111,35 +101,32 @@ impl Log {
         epoch_max: LeaderEpoch,
         now_ms: i64,
     ) -> Result<ReplicaAppended, ReplicaError> {
-        if let Some(error) = &self.failed {
+        if let Some(error) = &self.local.failed {
             return Err(ReplicaError::Failed(error.clone()));
         }
         if self.sync.is_tail_unverified() {
-            return Err(ReplicaError::Full(self.no_space("append")));
+            return Err(ReplicaError::Full(self.local.no_space("append")));
         }
         if self.sync.blocks_appends() {
             return Err(ReplicaError::Unsynced);
         }
         let cut = self.cut_leading_gap(bytes);
         let bytes = cut.as_deref().unwrap_or(bytes);
-        let heads = check_batches(bytes, epoch_max, self.crc_seed)?;
-        let start = self.start;
+        let heads = check_batches(bytes, epoch_max, self.local.dir.crc_seed)?;
+        let start = self.local.start;
         let rolled = self.prepare_segment(segment, &heads, bytes.len(), now_ms)?;
         if let Some(last) = heads.last() {
-            let file = self.last_mut().cache_mut().file.clone();
-            let file = file.expect("the active segment keeps its file open");
-            let mut position = file
-                .append(&[bytes])
-                .map_err(|error| self.on_replica_append_error(error))?;
-            let (name, len) = (self.last().name(), self.last().len);
-            assert_eq!(position, len, "{name} was modified outside this log");
+            let written = self.local.segments.active_mut().append(bytes);
+            let first_at = written.map_err(|error| self.on_replica_append_error(error))?;
+            let mut position = first_at;
             for head in &heads {
                 self.journaled
-                    .on_append(&bytes[(position - len) as usize..][..head.len()]);
+                    .on_append(&bytes[(position - first_at) as usize..][..head.len()]);
                 self.on_appended(head, position, now_ms);
                 position += head.len() as u64;
             }
-            self.active.last_fingerprint = Some(fingerprint(&bytes[bytes.len() - last.len()..]));
+            self.local.active.last_fingerprint =
+                Some(fingerprint(&bytes[bytes.len() - last.len()..]));
             // If the first batch starts before the log start offset, keep serving from that offset.
             self.advance_start(start.min(self.end()));
         }
@@ -149,20 +136,6 @@ impl Log {
             rolled,
             batches: heads.len(),
         })
-    }
-
-    /// The lowest number that the next segment can get.
-    #[must_use]
-    pub fn next_segment(&self) -> SegmentNo {
-        self.next_segment
-    }
-
-    /// Skips the segment numbers below `next`, which another replica has consumed, for example in a
-    /// truncation. From the next roll on, all replicas then have identical files again.
-    pub fn skip_segments(&mut self, next: SegmentNo) {
-        if next.0 < SEGMENT_NO_MAX {
-            self.next_segment = self.next_segment.max(next);
-        }
     }
 
     /// Creates a new segment for the fetched batches if they need one. Returns whether it did.
@@ -192,21 +165,21 @@ impl Log {
                 let found = first.facts.leader_epoch;
                 return Err(ReplicaError::OldEpoch { known, found });
             }
-            let rolls = self.rolls_for(boundary, last, len as u64);
+            let rolls = self.local.rolls_for(boundary, last, len as u64);
             if rolls && !self.may_roll() {
                 return Err(ReplicaError::Unsynced);
             }
             self.follow_roll(boundary, rolls, now_ms)
         } else {
             let holds_start = heads.first().is_some_and(|first| first.end_offset() > end);
-            if self.start < end || !holds_start && at < end {
+            if self.local.start < end || !holds_start && at < end {
                 return not_next(end, at);
             }
             // If the log were reset to the batch's offset and then had no space for the batch, it
             // could end before committed records.
             let needed = len as u64 + FIRST_BATCH_AT;
-            if self.disk.volume().free_bytes < needed {
-                return Err(ReplicaError::Full(self.no_space("append")));
+            if self.local.dir.disk.volume().free_bytes < needed {
+                return Err(ReplicaError::Full(self.local.no_space("append")));
             }
             self.start_at(boundary, at)
         };
@@ -217,7 +190,7 @@ impl Log {
     /// taken, the leader's segment number.
     fn start_at(&mut self, boundary: SegmentBoundary, at: Offset) -> Result<bool, DiskError> {
         let is_behind = at > self.end();
-        let no = boundary.no.max(self.next_segment);
+        let no = boundary.no.max(self.local.segments.next_no());
         self.reset_segments(no, at, boundary.created_ms)?;
         if is_behind {
             self.clear_derived_state();
@@ -228,30 +201,16 @@ impl Log {
         Ok(true)
     }
 
-    /// Whether the fetched batches need a new segment: the leader's segment starts at this log's
-    /// end, or the active segment would exceed the format's limits.
-    fn rolls_for(&self, boundary: SegmentBoundary, last: Offset, len: u64) -> bool {
-        let active = self.last();
-        if boundary.start == self.end() {
-            // Segments with the same number and start offset must have the same header. In a new
-            // log the header is rewritten (`rewrite_first_header`). Any other empty segment may be
-            // the only evidence of a truncation, so a new segment replaces it.
-            let own = active.descriptor();
-            let is_other = own.no == boundary.no && own != boundary && own.no != SegmentNo(0);
-            return !active.is_empty() || boundary.no >= self.next_segment || is_other;
-        }
-        let is_full =
-            active.len + len > SEGMENT_BYTES_MAX || last.since(active.start) > SEGMENT_OFFSETS_MAX;
-        is_full && !active.is_empty()
-    }
-
     fn follow_roll(
         &mut self,
         boundary: SegmentBoundary,
         rolls: bool,
         now_ms: i64,
     ) -> Result<bool, DiskError> {
-        let (own, next) = (self.active_segment(), self.next_segment);
+        let (own, next) = (
+            self.local.segments.active().descriptor(),
+            self.local.segments.next_no(),
+        );
         let is_leaders = boundary.start == self.end();
         if rolls && is_leaders {
             self.roll_to(boundary.no.max(next), boundary.created_ms)?;
@@ -266,17 +225,18 @@ impl Log {
     /// Rewrites the header of segment 0 with the leader's creation time. The log has never had a
     /// record.
     fn rewrite_first_header(&mut self, created_ms: i64) -> Result<(), DiskError> {
-        let SegmentBoundary { no, start, .. } = self.active_segment();
-        let header = self.header(no, start, created_ms).encode();
-        let file = self.last().file(&self.disk, &self.dir)?;
+        let SegmentBoundary { no, start, .. } = self.local.segments.active().descriptor();
+        let header = self.local.dir.header(no, start, created_ms).encode();
+        let file = self.local.segments.active().file()?;
         file.truncate(0)?;
         if let Err(error) = file.append(&[&header]) {
             self.fail(error.clone());
             return Err(error);
         }
-        self.last_mut().created_ms = created_ms;
+        self.local.segments.active_mut().created_ms = created_ms;
         self.dirty.mark_truncated(no);
-        self.sync.on_reset(self.start_of_segment(0), false);
+        self.sync
+            .on_reset(SyncPoint::start_of(&self.local.segments[0]), false);
         Ok(())
     }
 

@@ -5,13 +5,11 @@
 //! passed and `partition.meta` with the new log start offset is durable. A power loss may restore
 //! any of the removed files; recovery ignores records below the log start.
 
-use highwater_runtime::{Disk, DiskErrorKind};
 use highwater_types::Offset;
 
 use super::Log;
 use super::pending_removals::PendingDelete;
 use crate::error::ReadError;
-use crate::segment::Segment;
 
 /// The result of a retention pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,7 +28,7 @@ impl Log {
     /// Idle time counts from the first call after an append; `mono_ms` is the monotonic time.
     pub fn expire_producers(&mut self, mono_ms: u64) -> usize {
         self.producers
-            .expire(mono_ms, self.config.producer_expiry_ms)
+            .expire(mono_ms, self.local.config.producer_expiry_ms)
     }
 
     /// Deletes the segments that end at or below `before` or the log start offset, but no records at or
@@ -43,10 +41,10 @@ impl Log {
         now_ms: i64,
     ) -> RetentionOutcome {
         let mut retained = RetentionOutcome::default();
-        let before = before.max(self.start).min(limit);
+        let before = before.max(self.local.start).min(limit);
         self.meta.retry();
-        while self.failed.is_none() && self.segments[0].end <= before {
-            if self.segments.len() == 1 {
+        while self.local.failed.is_none() && self.local.segments[0].end <= before {
+            if self.local.segments.len() == 1 {
                 match self.roll(now_ms) {
                     Ok(true) => retained.rolled = true,
                     Ok(false) | Err(_) => break,
@@ -67,18 +65,14 @@ impl Log {
     pub fn delete_segments_below_start(&mut self, limit: Offset, now_ms: i64) -> RetentionOutcome {
         let mut retained = RetentionOutcome::default();
         self.meta.retry();
-        if self.failed.is_none() {
-            while self.first_is_below_start() && self.try_delete_first(limit, now_ms, &mut retained)
-            {
-            }
+        if self.local.failed.is_none() {
+            while self.local.first_is_below_start()
+                && self.try_delete_first(limit, now_ms, &mut retained)
+            {}
         }
         retained.files = self.remove_pending_deletes(now_ms);
         self.check();
         retained
-    }
-
-    fn first_is_below_start(&self) -> bool {
-        self.segments.len() > 1 && self.segments[0].end <= self.start
     }
 
     /// Deletes the first segment, unless it is the only source of some producers' state. Returns
@@ -89,7 +83,7 @@ impl Log {
         now_ms: i64,
         retained: &mut RetentionOutcome,
     ) -> bool {
-        let is_known = self.ensure_snapshot_covers(self.segments[1].start, limit);
+        let is_known = self.ensure_snapshot_covers(self.local.segments[1].start, limit);
         if is_known {
             retained.segments += 1;
             self.delete_first(now_ms);
@@ -97,48 +91,27 @@ impl Log {
         is_known
     }
 
-    /// The end of the leading segments that are expired; 0 if there are none. `is_expired` gets the end
-    /// offset and the largest timestamp of a segment. One without timestamps ages from when it was sealed.
-    #[must_use]
-    pub fn end_of_expired_segments(&self, is_expired: impl Fn(Offset, i64) -> bool) -> Offset {
-        let is_old = |segment: &&Segment| {
-            let newest = match self.max_timestamp_of(segment) {
-                Ok(max) if max >= 0 => max,
-                _ if segment.no == self.last().no => {
-                    self.active.first_append_ms.unwrap_or(i64::MAX)
-                }
-                Ok(_) => self.sealed_ms(segment),
-                Err(_) => self.newest_possible_ms(segment),
-            };
-            is_expired(segment.end, newest)
-        };
-        let live = self.segments.iter().filter(|it| it.end > self.start);
-        live.take_while(is_old)
-            .last()
-            .map_or(Offset::ZERO, |it| it.end)
-    }
-
     /// Brings forward the next roll and the removal of files, if the clock was ahead when they were
     /// scheduled.
     pub fn limit_deadlines(&mut self, now_ms: i64) {
-        let active = &mut self.active;
+        let active = &mut self.local.active;
         active.first_append_ms = active.first_append_ms.map(|it| it.min(now_ms));
         self.removals
-            .limit_due(now_ms.saturating_add_unsigned(self.config.file_delete_delay_ms));
+            .limit_due(now_ms.saturating_add_unsigned(self.local.config.file_delete_delay_ms));
     }
 
     /// Removes the first segment from the log and schedules its file for deletion.
     fn delete_first(&mut self, now_ms: i64) {
-        let first = self.segments.remove(0);
-        let delay_ms = i64::try_from(self.config.file_delete_delay_ms).unwrap_or(i64::MAX);
+        let first = self.local.segments.remove(0);
+        let delay_ms = i64::try_from(self.local.config.file_delete_delay_ms).unwrap_or(i64::MAX);
         // The removal counts sync jobs, so one of them must fsync the snapshot.
         self.snapshots.flushing = None;
         let awaits_snapshot = !self.snapshots.pending.is_empty();
         self.removals.add_delete(PendingDelete {
-            path: first.path(&self.dir),
+            path: first.path(),
             start: first.start,
             end: first.end,
-            next: self.segments[0].no,
+            next: self.local.segments[0].no,
             sync_count: if awaits_snapshot {
                 self.sync.done_count_after_next_job()
             } else {
@@ -146,14 +119,15 @@ impl Log {
             },
             due_ms: now_ms.saturating_add(delay_ms),
         });
-        self.index_store.delete_from(first.no, 0);
-        self.advance_start(self.segments[0].start);
-        self.drop_old_snapshots();
+        self.local.index_store.delete_from(first.no, 0);
+        self.advance_start(self.local.segments[0].start);
+        self.snapshots
+            .remove_old(&self.local, &self.meta, &self.removals);
     }
 
     pub(super) fn advance_start(&mut self, start: Offset) {
-        if start > self.start {
-            self.start = start;
+        if start > self.local.start {
+            self.local.start = start;
             self.epochs.truncate_start(start);
             self.meta.mark_dirty();
         }
@@ -166,7 +140,7 @@ impl Log {
     /// # Errors
     /// [`ReadError::OutOfRange`] if `offset` is past the log end.
     pub fn delete_before(&mut self, offset: Offset) -> Result<Offset, ReadError> {
-        let (start, end) = (self.start, self.end());
+        let (start, end) = (self.local.start, self.end());
         if offset > end {
             return Err(ReadError::OutOfRange {
                 requested: offset,
@@ -176,7 +150,7 @@ impl Log {
         }
         self.advance_start(offset);
         self.check();
-        Ok(self.start)
+        Ok(self.local.start)
     }
 
     /// The durable log start offset. A power loss does not move the log start below it.
@@ -214,7 +188,7 @@ impl Log {
     /// Removes the files of deleted segments that are due. Returns their number.
     fn remove_pending_deletes(&mut self, now_ms: i64) -> usize {
         let durable = (self.meta.durable_start(), self.sync.done_count());
-        let remove = |path: &str| try_remove(&self.disk, path);
+        let remove = |path: &str| self.local.dir.try_remove(path);
         let removed = self.removals.remove_due(durable, now_ms, remove);
         if removed > 0 {
             self.dirty.mark_dir();
@@ -226,11 +200,11 @@ impl Log {
     /// new log start offset. The file is kept if there is no `partition.meta`, because after a
     /// crash the log would appear to have lost all its records.
     pub(super) fn free_space_for_meta(&mut self) {
-        let meta = format!("{}/{}", self.dir, crate::meta::FILE);
+        let meta = self.local.dir.meta_path();
         let is_durable = |no| self.meta.covers(no);
-        let remove = |path: &str| try_remove(&self.disk, path);
+        let remove = |path: &str| self.local.dir.try_remove(path);
         let sync_count = self.sync.done_count();
-        if self.disk.open(&meta).is_ok()
+        if self.local.dir.disk.open(&meta).is_ok()
             && self.removals.remove_oldest(sync_count, is_durable, remove)
         {
             self.dirty.mark_dir();
@@ -240,10 +214,10 @@ impl Log {
     /// The wall-clock time in ms at which [`Log::delete_segments_below_start`] is next due.
     #[must_use]
     pub fn due_below_start(&self, now_ms: i64) -> Option<i64> {
-        if self.failed.is_some() {
+        if self.local.failed.is_some() {
             return None;
         }
-        let now = self.first_is_below_start().then_some(now_ms);
+        let now = self.local.first_is_below_start().then_some(now_ms);
         let file = self
             .removals
             .due_ms(self.meta.durable_start(), self.sync.done_count());
@@ -252,23 +226,15 @@ impl Log {
 
     /// Replaces the settings. They apply from the next append, roll or retention pass.
     pub fn reconfigure(&mut self, config: crate::LogConfig) {
-        let (old, new) = (&self.config.packing, &config.packing);
+        let (old, new) = (&self.local.config.packing, &config.packing);
         let has_new_settings = (old.compression, old.delay_ms) != (new.compression, new.delay_ms);
         let is_newly_short = new.is_space_short && !old.is_space_short;
-        for segment in &mut self.segments {
+        for segment in self.local.segments.iter_mut() {
             // Without an estimate, it stayed plain only because its batches arrived uncompressed.
             if has_new_settings || is_newly_short && segment.size.packed_estimate.is_none() {
                 segment.stays_plain = false;
             }
         }
-        self.config = config;
-    }
-}
-
-/// Removes a file. Returns true if it no longer exists.
-pub(super) fn try_remove(disk: &Disk, path: &str) -> bool {
-    match disk.remove(path) {
-        Ok(()) => true,
-        Err(error) => error.kind == DiskErrorKind::NotFound,
+        self.local.config = config;
     }
 }

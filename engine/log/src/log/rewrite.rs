@@ -15,7 +15,7 @@ use highwater_record::{BatchHead, Corrupt, CorruptReason, CrcSeed, SegmentHeader
 use highwater_runtime::{DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{Knob, Position, plant};
 
-use crate::SegmentFile;
+use crate::packed::SegmentFile;
 use crate::scan::{Probe, ScanError, probe};
 
 /// The number of bytes read, verified and rewritten at once, unless a batch is larger.

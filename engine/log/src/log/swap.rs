@@ -10,14 +10,14 @@
 //! that a header's `last_no` covers. The new file takes the number of the first input, because a
 //! higher number would supersede all later segments.
 
-use std::sync::Arc;
-
 use highwater_record::SegmentHeader;
 use highwater_types::SegmentNo;
 
-use super::{Log, TempFile};
+use super::Log;
+use super::replace::TempFile;
 use crate::cleaner::{CleanError, RewrittenSegment, SegmentId, SegmentWriter};
 use crate::packed::SegmentFile;
+use crate::partition_dir::REPAIR_SUFFIX;
 use crate::segment::Segment;
 use crate::segment_size::SegmentSize;
 
@@ -36,8 +36,12 @@ impl Log {
     /// # Errors
     /// [`CleanError::Changed`], [`CleanError::Write`].
     pub fn repair_output(&self, no: SegmentNo) -> Result<SegmentWriter, CleanError> {
-        let segment = self.sealed(no).ok_or(CleanError::Changed)?;
-        self.segment_writer(&[segment.id()], super::replace::SUFFIX)
+        let segment = self
+            .local
+            .segments
+            .find_sealed(no)
+            .ok_or(CleanError::Changed)?;
+        self.segment_writer(&[segment.id()], REPAIR_SUFFIX)
     }
 
     /// Whether [`Log::swap_segment`] may be called for `new`: its inputs and the header of the next
@@ -62,46 +66,58 @@ impl Log {
         reason: SwapReason,
     ) -> Result<(), CleanError> {
         assert!(self.may_swap(&new), "the inputs of a swap are not durable");
-        let (at, offsets, header) = (self.position_of(&new.inputs)?, new.offsets(), new.header);
+        let (at, offsets, header) = (
+            self.local.position_of(&new.inputs)?,
+            new.offsets(),
+            new.header,
+        );
         let no = header.segment_no;
         let renamed = new.temporary.rename();
-        let file = renamed.and_then(|()| self.disk.open(&self.segments[at].path(&self.dir)));
+        let file = renamed.and_then(|()| self.local.dir.disk.open(&self.local.segments[at].path()));
         let file = file.map_err(|error| {
             self.fail(error.clone());
             CleanError::Write(error)
         })?;
         let file = SegmentFile::plain(file);
-        let mut segment = Segment::new(no, offsets.start, header.created_ms, new.len, file);
+        let mut segment = Segment::new(
+            &self.local.dir,
+            no,
+            offsets.start,
+            header.created_ms,
+            new.len,
+            file,
+        );
         (segment.end, segment.generation) = (offsets.end, header.generation);
         segment.last_no = header.last_no;
         segment.size = SegmentSize::complete(new.sizes);
         segment.arrived_compressed = Some(new.sizes.arrived_compressed());
-        segment.is_backlog = self.segments[at..at + new.inputs.len()]
+        segment.is_backlog = self.local.segments[at..at + new.inputs.len()]
             .iter()
             .any(|it| it.packed.is_some());
         let max_timestamp = new.max_timestamp.max(-1);
         for input in &new.inputs {
-            self.index_store.delete_from(input.no, 0);
+            self.local.index_store.delete_from(input.no, 0);
         }
         for entry in new.index.entries() {
-            self.index_store.put(no, *entry);
+            self.local.index_store.put(no, *entry);
         }
-        self.index_store
+        self.local
+            .index_store
             .put_summary(no, segment.summary_tag(), max_timestamp);
         let cache = segment.cache_mut();
         (cache.index, cache.max_timestamp) = (Some(new.index), Some(max_timestamp));
-        let replaced = self.segments.splice(at..at + new.inputs.len(), [segment]);
-        for old in replaced.skip(1) {
-            self.removals.add_file(old.path(&self.dir), false);
+        let inputs = at..at + new.inputs.len();
+        for old in self.local.segments.replace(inputs, segment).iter().skip(1) {
+            self.removals.add_file(old.path(), false);
         }
-        self.store_size(at);
+        self.local.store_size(at);
         self.dirty.mark_dir();
         if self.removals.has_leftovers() {
             // A sync job in progress does not cover the rename, so it must not remove the inputs.
             self.sync.invalidate_job();
         }
         if reason == SwapReason::Repair {
-            self.compaction.version = Arc::default();
+            self.compaction.invalidate_passes();
             self.merge_epochs(&new.epochs, no, offsets.start, offsets.end);
         }
         self.check();
@@ -113,29 +129,29 @@ impl Log {
         inputs: &[SegmentId],
         suffix: &'static str,
     ) -> Result<SegmentWriter, CleanError> {
-        let at = self.position_of(inputs)?;
-        let (first, next) = (&self.segments[at], &self.segments[at + inputs.len()]);
+        let at = self.local.position_of(inputs)?;
+        let (first, next) = (
+            &self.local.segments[at],
+            &self.local.segments[at + inputs.len()],
+        );
         let header = SegmentHeader {
             generation: first.generation.saturating_add(1),
             last_no: SegmentNo(next.no.0 - 1),
-            ..self.header(first.no, first.start, first.created_ms)
+            ..self
+                .local
+                .dir
+                .header(first.no, first.start, first.created_ms)
         };
-        TempFile::create(&self.disk, &self.dir, first.no, suffix)
+        TempFile::create(&self.local.dir.disk, &self.local.dir.path, first.no, suffix)
             .and_then(|(temporary, file)| {
-                SegmentWriter::new(temporary, file, inputs.to_vec(), header, self.crc_seed)
+                SegmentWriter::new(
+                    temporary,
+                    file,
+                    inputs.to_vec(),
+                    header,
+                    self.local.dir.crc_seed,
+                )
             })
             .map_err(CleanError::Write)
-    }
-
-    /// The index of the first of `inputs`, if they are still consecutive sealed segments.
-    pub(super) fn position_of(&self, inputs: &[SegmentId]) -> Result<usize, CleanError> {
-        let sealed = &self.segments[..self.segments.len() - 1];
-        let at = sealed.partition_point(|segment| segment.no < inputs[0].no);
-        let found = sealed[at..].iter().take(inputs.len()).map(Segment::id);
-        if found.eq(inputs.iter().copied()) && self.failed.is_none() {
-            Ok(at)
-        } else {
-            Err(CleanError::Changed)
-        }
     }
 }

@@ -14,11 +14,14 @@ use highwater_journal::{Commit, Journal};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend, Kv, KvOp};
 use highwater_types::{Offset, SegmentNo};
 
+use super::Log;
+use super::dirty_files::DirtyFiles;
 use super::journaled::Reclaim;
 use super::meta_file::MetaWrite;
-use super::{DirtyFiles, Log, SyncPoint};
+use super::sync_progress::SyncPoint;
+use crate::checkpoint::LogCheckpoint;
 use crate::meta::PartitionMeta;
-use crate::{LogCheckpoint, SegmentFile};
+use crate::packed::SegmentFile;
 
 /// The I/O that must finish before `synced` may advance. A log has at most one job in progress.
 #[must_use = "appended records are durable only after the job has run"]
@@ -119,7 +122,7 @@ impl Log {
     /// Whether the log has changes that a sync job would make durable.
     #[must_use]
     pub fn needs_sync(&self) -> bool {
-        let (last, synced) = (self.last(), self.sync.point());
+        let (last, synced) = (self.local.segments.active(), self.sync.point());
         last.no > synced.segment || last.len > synced.position || self.has_unsynced_structure()
     }
 
@@ -139,40 +142,40 @@ impl Log {
     /// nothing to sync, the log is offline, or another job is in progress; in the last case call it
     /// again after [`Log::finish_sync`]. No flush may be in progress.
     pub fn begin_sync(&mut self) -> Option<SyncJob> {
-        if self.failed.is_some() || !self.sync.may_begin_job() || !self.needs_sync() {
+        if self.local.failed.is_some() || !self.sync.may_begin_job() || !self.needs_sync() {
             return None;
         }
-        if self.snapshot_is_due() {
+        if self.snapshots.is_due(&self.producers) {
             self.take_snapshot();
         }
         self.journaled.clear_buffer();
         let (journaled, file) = self.journaled.take_dirty().unzip();
         let mut files = Vec::from_iter(file);
-        for segment in &self.segments {
+        for segment in self.local.segments.iter() {
             let is_dirty = self.sync.is_behind(segment) || self.dirty.has_truncated(segment.no);
             if !is_dirty || journaled == Some(segment.no) {
                 continue;
             }
-            match segment.file(&self.disk, &self.dir) {
+            match segment.file() {
                 Ok(file) => files.push(file),
                 Err(error) => {
-                    self.failed = Some(error);
+                    self.local.failed = Some(error);
                     return None;
                 }
             }
         }
-        let meta = self.meta.begin_write(self.start).map(|log_start| {
+        let meta = self.meta.begin_write(self.local.start).map(|log_start| {
             let meta = PartitionMeta {
-                topic_id: self.topic_id,
-                partition: self.name.partition,
+                topic_id: self.local.dir.topic_id,
+                partition: self.local.dir.name.partition,
                 log_start,
-                next_segment: self.next_segment,
+                next_segment: self.local.segments.next_no(),
                 epochs: self.epochs.clone(),
                 compaction: self.compaction.state,
                 first_tombstone: self.compaction.first_tombstone,
             };
             self.compaction.in_flight = Some(meta.compaction);
-            (meta.encode(), log_start, self.next_segment)
+            (meta.encode(), log_start, self.local.segments.next_no())
         });
         self.sync.begin_job();
         Some(SyncJob {
@@ -185,15 +188,17 @@ impl Log {
 
     fn job_for(&mut self, files: Vec<SegmentFile>) -> SyncJob {
         SyncJob {
-            disk: self.disk.clone(),
-            dir: self.dir.clone(),
+            disk: self.local.dir.disk.clone(),
+            dir: self.local.dir.path.clone(),
             dirty: self.dirty.take(),
             files,
             snapshots: self.snapshots.pending.clone(),
             meta: None,
             needs_meta: false,
-            index_writes: self.index_store.take_pending(),
-            reclaim: self.journaled.begin_fsync(&self.dir, self.last().no),
+            index_writes: self.local.index_store.take_pending(),
+            reclaim: self
+                .journaled
+                .begin_fsync(&self.local.dir.path, self.local.segments.active().no),
             point: self.point_at_end(),
             checkpoint: None,
         }
@@ -212,7 +217,9 @@ impl Log {
         if has_advanced {
             self.journaled.finish_fsync(None);
             self.remove_leftovers();
-            self.snapshots_synced(&done.snapshots);
+            self.snapshots.mark_synced(&done.snapshots, self.end());
+            self.snapshots
+                .remove_old(&self.local, &self.meta, &self.removals);
         }
         self.check();
     }
@@ -226,12 +233,12 @@ impl Log {
     /// Whether a commit of the journal would make all changes durable.
     #[must_use]
     pub fn may_commit(&self) -> bool {
-        let (last, synced) = (self.last(), self.sync.point());
+        let (last, synced) = (self.local.segments.active(), self.sync.point());
         last.no == synced.segment
             && self
                 .journaled
                 .has_buffered(last.len.saturating_sub(synced.position))
-            && self.failed.is_none()
+            && self.local.failed.is_none()
             && self.sync.is_settled()
             && !self.meta.is_due()
             && !self.has_unsynced_structure()
@@ -244,13 +251,14 @@ impl Log {
             return None;
         }
         let checkpoint = self.checkpoint();
-        let file = self
-            .segments
-            .last_mut()
-            .and_then(|it| it.cache_mut().file.as_ref());
-        let file = file.expect("the active segment keeps its file open");
-        let is_added =
-            (self.journaled).add_to(commit, (&self.dir, file), self.sync.point(), checkpoint);
+        let file = self.local.segments.active_mut().active_file();
+        let is_added = (self.journaled).add_to(
+            commit,
+            &self.local.dir.path,
+            file,
+            self.sync.point(),
+            checkpoint,
+        );
         is_added.then(|| {
             self.sync.begin_job();
             SyncDone {
@@ -276,12 +284,12 @@ impl Log {
     ///
     /// Returns `None` if the next sync job does this instead, as when another flush `is_running`.
     pub fn begin_flush(&mut self, is_running: bool) -> Option<SyncJob> {
-        if is_running || self.failed.is_some() || self.has_unsynced_structure() {
+        if is_running || self.local.failed.is_some() || self.has_unsynced_structure() {
             self.journaled.request_fsync();
             return None;
         }
         let (_, file) = self.journaled.take_dirty()?;
-        if self.snapshot_is_due() {
+        if self.snapshots.is_due(&self.producers) {
             self.take_snapshot();
             self.snapshots.flushing = self.snapshots.pending.last().map(|(offset, _)| *offset);
         }
@@ -295,7 +303,9 @@ impl Log {
     pub fn finish_flush(&mut self, done: SyncDone) {
         self.journaled.finish_fsync(done.checkpoint);
         if let Some(offset) = self.snapshots.flushing.take() {
-            self.snapshots_synced(&[offset]);
+            self.snapshots.mark_synced(&[offset], self.end());
+            self.snapshots
+                .remove_old(&self.local, &self.meta, &self.removals);
         }
         self.check();
     }
@@ -304,18 +314,18 @@ impl Log {
     /// them, so they must not be read until [`Journal::restore`] has run and the log is reopened.
     #[must_use]
     pub fn awaits_replay(&self) -> bool {
-        self.failed.is_some() && self.journaled.checkpoint().is_some()
+        self.local.failed.is_some() && self.journaled.checkpoint().is_some()
     }
 
     /// The sync point at the current log end.
     pub(super) fn point_at_end(&self) -> SyncPoint {
-        let last = self.last();
+        let last = self.local.segments.active();
         SyncPoint {
             segment: last.no,
             position: last.len,
             offset: last.end,
-            max_timestamp: self.active.max_timestamp,
-            first_timestamp: self.active.first_timestamp,
+            max_timestamp: self.local.active.max_timestamp,
+            first_timestamp: self.local.active.first_timestamp,
             producers_empty: self.producers.never_wrote(),
             epoch_newest: self.epochs.newest(),
         }
@@ -324,10 +334,10 @@ impl Log {
     /// Whether the log needs no `partition.meta`: none exists yet, the log starts at offset 0, and
     /// 0 is its only epoch.
     pub(super) fn meta_is_default(&self) -> bool {
-        let first = self.segments[0].start;
+        let first = self.local.segments[0].start;
         let entries = self.epochs.entries();
         !self.meta.exists()
-            && self.start == first
+            && self.local.start == first
             && first == Offset::ZERO
             && entries
                 .iter()

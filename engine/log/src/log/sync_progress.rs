@@ -17,6 +17,21 @@ pub(super) struct SyncPoint {
     pub(super) epoch_newest: Option<LeaderEpoch>,
 }
 
+impl SyncPoint {
+    /// The sync point at the start of `segment`, when nothing of the segment is durable.
+    pub(super) fn start_of(segment: &Segment) -> Self {
+        Self {
+            segment: segment.no,
+            position: 0,
+            offset: segment.start,
+            max_timestamp: -1,
+            first_timestamp: -1,
+            producers_empty: false,
+            epoch_newest: None,
+        }
+    }
+}
+
 impl Default for SyncPoint {
     /// The sync point before the first byte of a log.
     fn default() -> Self {

@@ -164,7 +164,7 @@ pub(super) fn append_until_rolled(log: &mut TestLog, count: usize) {
 
 /// Scrubs segment `no`. Returns `None` if it is not sealed.
 pub(super) fn content_of(rt: &TestRuntime, log: &TestLog, no: SegmentNo) -> Option<SegmentDigest> {
-    let mut reading = log.begin_scrub(rt, no).expect("it opens")?;
+    let mut reading = log.local().begin_scrub(rt, no).expect("it opens")?;
     rt.block_on(async {
         loop {
             if let Some(content) = reading.step().await.expect("it is good") {
@@ -237,10 +237,10 @@ pub(super) fn assert_no_violations(rt: &TestRuntime) {
 impl Log {
     /// Deletes what is older than `retention.ms` or below the log start offset.
     fn expire(&mut self, limit: Offset, now_ms: i64) -> crate::RetentionOutcome {
-        let expired = self
-            .config
-            .retention_ms
-            .map(|ms| self.end_of_expired_segments(|_, newest| newest < now_ms - ms as i64));
+        let expired = self.config().retention_ms.map(|ms| {
+            self.local
+                .end_of_expired_segments(|_, newest| newest < now_ms - ms as i64)
+        });
         self.apply_retention(expired.unwrap_or_default(), limit, now_ms)
     }
 }

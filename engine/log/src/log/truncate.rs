@@ -10,39 +10,15 @@
 //! are removed once that segment is durable, so a power loss leaves either the old log or the new
 //! one. The new segment also shows recovery that a checkpoint predates the truncation.
 
-use std::sync::Arc;
-
 use highwater_runtime::{DiskErrorKind, FileBackend};
 use highwater_types::Offset;
 
-use super::{Active, Log, SyncPoint};
+use super::Log;
+use super::sync_progress::SyncPoint;
 use crate::error::LogError;
+use crate::local_log::{Active, NO_TIMESTAMPS, Timestamps, TruncationPoint};
 use crate::producer_state::ProducerState;
-use crate::scan::BatchScanner;
-use crate::segment::{FIRST_BATCH_AT, Segment};
-
-/// The point at which a log is truncated.
-#[derive(Clone, Copy, Debug)]
-struct TruncationPoint {
-    /// The index of the segment that contains the point.
-    at: usize,
-    /// The new log end offset.
-    offset: Offset,
-    /// The number of bytes to keep in that segment's file.
-    position: u64,
-    /// Whether a batch starts at `position`. If not, corruption hides the batch boundary, and the
-    /// whole file is kept.
-    is_batch: bool,
-}
-
-/// The largest and first timestamps of a segment prefix; -1 for none.
-#[derive(Clone, Copy, Debug)]
-struct Timestamps {
-    max: i64,
-    first: i64,
-}
-
-const NO_TIMESTAMPS: Timestamps = Timestamps { max: -1, first: -1 };
+use crate::segment::FIRST_BATCH_AT;
 
 impl Log {
     /// Truncates the log to the last batch boundary at or before `end`, or to `end` itself if
@@ -82,14 +58,14 @@ impl Log {
         self.ensure_writable("truncate")?;
         if end < self.compaction.state.end() {
             // Records were removed in favour of those that are lost now.
-            self.reset_to(end.min(self.start), now_ms)?;
+            self.reset_to(end.min(self.local.start), now_ms)?;
             return Ok(self.end());
         }
         if end >= self.end() {
             self.meta.mark_dirty_if(self.epochs.truncate_end(end));
             return Ok(self.end());
         }
-        self.compaction.version = Arc::default();
+        self.compaction.invalidate_passes();
         let done = self.truncate_below_end(end, now_ms, may_shorten);
         self.offline_unless_full(done)?;
         self.check();
@@ -107,7 +83,7 @@ impl Log {
         let producers = if self.producers.is_empty() {
             self.producers.clone()
         } else {
-            match self.producers_at(end, |_| true) {
+            match self.history().producers_at(end, |_| true) {
                 // An unreadable sector must not stop the replica; it is repaired from the leader
                 // later.
                 Err(LogError::Disk(_)) => {
@@ -120,15 +96,15 @@ impl Log {
                 found => found?,
             }
         };
-        let border = self.truncation_point(end);
-        if end < self.start || border.offset < self.start {
+        let border = self.local.truncation_point(end);
+        if end < self.local.start || border.offset < self.local.start {
             // No records remain, not even the batch that contains the log start offset.
-            self.reset_segments(self.next_segment, end, now_ms)?;
+            self.reset_segments(self.local.segments.next_no(), end, now_ms)?;
             self.sync.block_appends();
         } else {
             // An earlier truncation is not durable yet: see `may_roll`.
             let is_second = !self.may_roll()
-                && border.at + 1 == self.segments.len()
+                && border.at + 1 == self.local.segments.len()
                 && border.position > FIRST_BATCH_AT;
             match self.truncate_at(border, now_ms, may_shorten) {
                 // Records that no checkpoint covers may be truncated in place, which needs no
@@ -150,31 +126,11 @@ impl Log {
         // Batches below the log start may no longer be in any file, but the old state has them.
         self.producers.merge_previous(before, end);
         let end = self.end();
-        self.drop_snapshots(|offset| *offset > end);
-        self.active.last_fingerprint = Some(self.fingerprint_at_end());
+        self.snapshots
+            .remove_if(|offset| *offset > end, &mut self.dirty);
+        self.local.active.last_fingerprint = Some(self.local.fingerprint_at_end());
         self.take_snapshot();
         Ok(())
-    }
-
-    /// The start of the batch that contains `end`, or `end` itself if corruption or an unreadable
-    /// sector hides that batch.
-    fn truncation_point(&self, end: Offset) -> TruncationPoint {
-        let at = self.segment_at(end);
-        let segment = &self.segments[at];
-        match self.seek(segment, end) {
-            Ok(found) => TruncationPoint {
-                at,
-                offset: found.head.base_offset(),
-                position: found.at,
-                is_batch: true,
-            },
-            Err(_) => TruncationPoint {
-                at,
-                offset: end,
-                position: segment.len,
-                is_batch: false,
-            },
-        }
     }
 
     /// Ends the log at `border` and creates the segment in which it continues.
@@ -198,11 +154,13 @@ impl Log {
         // A segment with no remaining batch is removed entirely.
         let (kept, position) = match (position > FIRST_BATCH_AT, at.checked_sub(1)) {
             (true, _) => (Some(at), position),
-            (false, Some(before)) => (Some(before), self.segments[before].len),
+            (false, Some(before)) => (Some(before), self.local.segments[before].len),
             (false, None) => (None, 0),
         };
         let stamps = match kept {
-            Some(kept) => self.timestamps_before(&self.segments[kept], position),
+            Some(kept) => self
+                .local
+                .timestamps_before(&self.local.segments[kept], position),
             None => NO_TIMESTAMPS,
         };
         // Derive the creation time from the remaining records, not the clock, so that replicas
@@ -210,11 +168,15 @@ impl Log {
         // newest remaining record, unless that is in the future, because retention uses it for
         // records without a known timestamp (`sealed_ms`).
         let newest = kept.filter(|_| stamps.first >= 0);
-        let newest = newest.map(|kept| stamps.max.max(self.segments[kept].created_ms));
+        let newest = newest.map(|kept| stamps.max.max(self.local.segments[kept].created_ms));
         let born_ms = newest.map_or(now_ms, |newest| newest.min(now_ms));
-        self.add_segment(self.next_segment, cut, born_ms)?;
-        let next = self.segments.pop().expect("a segment was added");
-        let gone = self.segments.split_off(kept.map_or(0, |kept| kept + 1));
+        self.local
+            .add_segment(self.local.segments.next_no(), cut, born_ms, &mut self.dirty)?;
+        let next = self.local.segments.pop().expect("a segment was added");
+        let gone = self
+            .local
+            .segments
+            .remove_range(kept.map_or(0, |kept| kept + 1)..);
         for segment in &gone {
             self.discard_segment(segment);
         }
@@ -226,7 +188,7 @@ impl Log {
                 self.end_segment(kept, position, stamps, may_shorten)?;
             }
             point = Some(SyncPoint {
-                segment: self.segments[kept].no,
+                segment: self.local.segments[kept].no,
                 position,
                 offset: cut,
                 max_timestamp: stamps.max,
@@ -235,9 +197,9 @@ impl Log {
                 epoch_newest: self.epochs.newest(),
             });
         }
-        self.segments.push(next);
-        self.join_segments();
-        let point = point.unwrap_or_else(|| self.start_of_segment(0));
+        self.local.segments.push(next);
+        self.local.segments.join();
+        let point = point.unwrap_or_else(|| SyncPoint::start_of(&self.local.segments[0]));
         self.sync.on_truncation(point);
         Ok(())
     }
@@ -250,7 +212,7 @@ impl Log {
         stamps: Timestamps,
         may_shorten: bool,
     ) -> Result<(), LogError> {
-        let segment = &mut self.segments[at];
+        let segment = &mut self.local.segments[at];
         let no = segment.no;
         segment.len = position;
         segment.forget_content();
@@ -260,9 +222,9 @@ impl Log {
         if let Some(index) = &mut cache.index {
             index.shrink();
         }
-        self.index_store.delete_from(no, position);
-        self.index_store.put_summary(no, position, stamps.max);
-        let file = self.segments[at].file(&self.disk, &self.dir)?;
+        self.local.index_store.delete_from(no, position);
+        self.local.index_store.put_summary(no, position, stamps.max);
+        let file = self.local.segments[at].file()?;
         let len = if may_shorten { position } else { file.len() };
         self.removals.add_tail(no, len, true);
         Ok(file.seal()?)
@@ -272,11 +234,11 @@ impl Log {
     /// of the journal can restore it.
     fn is_unsynced_after(&self, border: TruncationPoint) -> bool {
         border.is_batch
-            && border.at + 1 == self.segments.len()
+            && border.at + 1 == self.local.segments.len()
             && border.offset >= self.sync.point().offset
             && !self
                 .journaled
-                .has_entries_after(self.last().no, border.position)
+                .has_entries_after(self.local.segments.active().no, border.position)
     }
 
     /// Truncates the active segment's file in place. Appends are blocked until the next sync.
@@ -287,68 +249,34 @@ impl Log {
             position,
             ..
         } = border;
-        let stamps = self.timestamps_before(&self.segments[at], position);
-        let file = self.segments[at].file(&self.disk, &self.dir)?;
+        let stamps = self
+            .local
+            .timestamps_before(&self.local.segments[at], position);
+        let file = self.local.segments[at].file()?;
         file.truncate(position)?;
-        let segment = &mut self.segments[at];
+        let segment = &mut self.local.segments[at];
         (segment.len, segment.end) = (position, cut);
         segment.forget_content();
         let no = segment.no;
         segment.cache_mut().truncate_index(position);
-        self.index_store.delete_from(no, position);
-        self.active = Active {
+        self.local.index_store.delete_from(no, position);
+        self.local.active = Active {
             max_timestamp: stamps.max,
             first_timestamp: stamps.first,
             first_append_ms: self
+                .local
                 .active
                 .first_append_ms
                 .filter(|_| position > FIRST_BATCH_AT),
-            roll_checked: self.active.roll_checked.min(cut),
+            roll_checked: self.local.active.roll_checked.min(cut),
             kv_due: position,
             last_fingerprint: Some(0),
-            ..self.active
+            ..self.local.active
         };
         self.sync.invalidate_job();
         self.dirty.mark_truncated(no);
         self.sync.block_appends();
         self.meta.mark_dirty_if(self.epochs.truncate_end(cut));
         Ok(())
-    }
-
-    /// The timestamps of the batches of `segment` before `position`. If the segment is corrupt or
-    /// unreadable, `max` is an upper bound and `first` is -1.
-    fn timestamps_before(&self, segment: &Segment, position: u64) -> Timestamps {
-        let unknown = Timestamps {
-            max: self.newest_possible_ms(segment),
-            first: -1,
-        };
-        let Some(last) = position
-            .checked_sub(1)
-            .filter(|last| *last >= FIRST_BATCH_AT)
-        else {
-            return NO_TIMESTAMPS;
-        };
-        let found = self.scanner_from(segment, |index| index.floor_position(last, u32::MAX));
-        let Ok((mut hops, entry)) = found else {
-            return unknown;
-        };
-        let first = BatchScanner::new(hops.file(), FIRST_BATCH_AT, position, self.crc_seed).next();
-        let mut stamps = Timestamps {
-            max: entry.map_or(-1, |entry| entry.max_before.max(-1)),
-            first: match first {
-                Ok(Some((_, head))) => head.facts.max_timestamp,
-                _ => -1,
-            },
-        };
-        loop {
-            match hops.next() {
-                Ok(Some((at, head))) if at < position => {
-                    stamps.max = stamps.max.max(head.facts.max_timestamp);
-                }
-                Ok(None) if !hops.reached_end() => return unknown,
-                Ok(_) => return stamps,
-                Err(_) => return unknown,
-            }
-        }
     }
 }

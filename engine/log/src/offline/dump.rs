@@ -89,7 +89,7 @@ fn walk(disk: &Disk, dir: &str, out: &mut String) -> Result<Vec<Finding>, DiskEr
         }
     }
     for offset in &log.snapshots {
-        let file = format!("{offset}{}", crate::log::SNAPSHOT_SUFFIX);
+        let file = format!("{offset}{}", crate::partition_dir::SNAPSHOT_SUFFIX);
         snapshot_line(&file, &log.read(&file)?, out, &mut findings);
     }
     Ok(findings)

@@ -16,9 +16,9 @@ use highwater_record::CrcSeed;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{Offset, SegmentNo, TopicId};
 
-use crate::log::Files;
 use crate::meta::{self, MetaRead, PartitionMeta};
 use crate::packed::SegmentFile;
+use crate::partition_dir::Files;
 use crate::segment::{name, read_header};
 
 pub use diff::{Comparison, Difference, DifferenceKind, Side, diff};

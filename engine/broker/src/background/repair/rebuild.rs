@@ -98,7 +98,7 @@ impl Source<'_> {
         if end > self.partition.offsets().high_watermark {
             return Err(CopyError::Uncommitted);
         }
-        let header = self.partition.with_log(|log| log.header_of(no));
+        let header = self.partition.with_log(|log| log.local().header_of(no));
         header.ok_or(CopyError::Absent)
     }
 

@@ -200,7 +200,7 @@ pub(super) async fn verify_segment(
     pace: Duration,
 ) -> Option<Result<SegmentDigest, Corruption>> {
     let Range { start: from, end } = partition.segment(no).sealed_range()?;
-    let mut reading = match partition.with_log(|log| log.begin_scrub(&ctx.runtime, no)) {
+    let mut reading = match partition.with_log(|log| log.local().begin_scrub(&ctx.runtime, no)) {
         Ok(reading) => reading?,
         Err(error) => {
             return Some(Err(Corruption {

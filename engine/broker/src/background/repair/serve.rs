@@ -55,7 +55,7 @@ async fn handle_segment_fetch(ctx: &BrokerContext, fetch: SegmentFetch) -> Respo
         start: fetch.start,
         end: fetch.end,
     };
-    let read = replica.with_log(|log| log.read_chunk(&ctx.runtime, segment, fetch.at));
+    let read = replica.with_log(|log| log.local().read_chunk(&ctx.runtime, segment, fetch.at));
     let read = read.map_err(PeerRejection::unavailable)?;
     let read = read.ok_or_else(|| PeerRejection::impossible("there is no such segment"))?;
     let bytes = read.await.map_err(PeerRejection::unavailable)?;

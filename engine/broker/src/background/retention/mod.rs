@@ -207,8 +207,8 @@ impl Retention {
                     input.bytes_max = input.bytes_max.filter(|_| checks_size);
                     if let Some(limit) = input.age_limit.as_ref().filter(|_| is_check) {
                         let is_expired = limit.for_segments(&input.segments);
-                        input.expired_end =
-                            partition.with_log(|log| log.end_of_expired_segments(is_expired));
+                        input.expired_end = partition
+                            .with_log(|log| log.local().end_of_expired_segments(is_expired));
                     }
                     self.age_tiered(partition, settings, &mut input);
                     self.delete(partition, epoch, &input);
@@ -293,6 +293,9 @@ impl Retention {
 
 fn end_older_than(partition: &Partition, time_ms: Option<i64>) -> Offset {
     time_ms.map_or(Offset::ZERO, |time_ms| {
-        partition.with_log(|log| log.end_of_expired_segments(|_, newest| newest < time_ms))
+        partition.with_log(|log| {
+            log.local()
+                .end_of_expired_segments(|_, newest| newest < time_ms)
+        })
     })
 }

@@ -44,8 +44,12 @@ impl PartitionJob for Packer {
         let (mut demand, mut with_backlog) = (Demand::default(), Vec::new());
         for partition in catalog.partitions() {
             partition.set_space_short(space.packs_all());
-            let (backlog_bytes, pass_bytes) =
-                partition.with_log(|log| (log.packing_backlog_bytes(), log.pass_bytes_max()));
+            let (backlog_bytes, pass_bytes) = partition.with_log(|log| {
+                (
+                    log.local().packing().backlog_bytes(),
+                    log.local().packing().pass_bytes_max(),
+                )
+            });
             demand.replica_count += 1;
             demand.backlog_bytes += backlog_bytes;
             demand.pass_bytes = demand.pass_bytes.max(pass_bytes);

@@ -208,5 +208,8 @@ fn an_idle_log_takes_little_memory() {
     let mut log = create_synced(&rt);
     append(&mut log, &["a"]);
     sync(&rt, &mut log);
-    assert!(log.memory_bytes() <= 4096, "{} bytes", log.memory_bytes());
+    let segments = log.local.segments.iter();
+    let segment_bytes = segments.map(|segment| size_of_val(segment) + segment.memory_bytes());
+    let bytes = size_of_val(&log) + size_of_val(&*log.local.dir) + segment_bytes.sum::<usize>();
+    assert!(bytes <= 4096, "{bytes} bytes");
 }

@@ -197,7 +197,8 @@ fn offsets_beyond_32_bits_survive_and_are_never_merged_into_one_segment() {
         let (mut gap, end) = (bytes::BytesMut::new(), log.end());
         let offsets = end..end.plus((1 << 31) - 2);
         highwater_record::write_placeholder(crc_seed(), offsets, LeaderEpoch(0), None, &mut gap);
-        let appended = log.append_replicated(&gap, log.active_segment(), LeaderEpoch(0), NOW_MS);
+        let appended =
+            log.append_replicated(&gap, log.local().active_segment(), LeaderEpoch(0), NOW_MS);
         appended.expect("it is next");
         log.roll(NOW_MS).expect("space");
     }

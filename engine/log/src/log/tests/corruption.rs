@@ -635,7 +635,7 @@ fn corruption_of_previously_verified_bytes_is_not_served() {
         let path = format!("orders-0/{}.msg", segment.no.0);
         assert!(rt.sim_disk().corrupt(&path, segment.bytes - 1, 3));
         if segment.end == log.end() {
-            log.reset_verified();
+            log.local().reset_verified();
         }
         let read = log.read(last, segment.end, 1, true);
         assert!(

@@ -116,7 +116,7 @@ fn roll_and_pack(rt: &TestRuntime, log: &mut TestLog) {
 }
 
 fn fetch(log: &TestLog, from: u64, limits: EncodedLimits) -> Option<Vec<EncodedBatch>> {
-    let blocks = log.find_encoded(Offset(from)..log.end(), limits)?;
+    let blocks = log.local().find_encoded(Offset(from)..log.end(), limits)?;
     blocks.read(crc_seed(), limits)
 }
 

@@ -63,7 +63,10 @@ fn recovery_truncates_at_a_batch_of_another_partition() {
 fn a_scrub_reports_a_batch_of_another_partition() {
     let (rt, checkpoint) = misdirected();
     let (log, _) = open(&rt, Some(checkpoint), false);
-    let scrub = log.begin_scrub(&rt, SegmentNo(0)).expect("the file opens");
+    let scrub = log
+        .local()
+        .begin_scrub(&rt, SegmentNo(0))
+        .expect("the file opens");
     let got = rt.block_on(scrub.expect("the segment is sealed").step());
     let reason = got.err().map(|corruption| corruption.reason);
     assert_eq!(reason, Some(CorruptionKind::Record(MISMATCH.reason)));
@@ -73,7 +76,7 @@ fn a_scrub_reports_a_batch_of_another_partition() {
 fn a_follower_rejects_a_batch_of_another_partition() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
-    let segment = log.active_segment();
+    let segment = log.local().active_segment();
     let got = log.append_replicated(foreign_batch().bytes(), segment, LeaderEpoch(0), NOW_MS);
     let at = Position(0);
     assert_eq!(got, Err(ReplicaError::from(Corrupt { at, ..MISMATCH })));

@@ -82,7 +82,7 @@ pub(super) fn pack_all(rt: &TestRuntime, log: &mut TestLog) -> Vec<bool> {
 }
 
 fn scrub(rt: &TestRuntime, log: &TestLog) -> Result<SegmentDigest, Corruption> {
-    let scrub = log.begin_scrub(rt, SegmentNo(1)).expect("it opens");
+    let scrub = log.local().begin_scrub(rt, SegmentNo(1)).expect("it opens");
     let digest = rt.block_on(scrub.expect("it is sealed").step())?;
     Ok(digest.expect("it is one chunk"))
 }
@@ -124,10 +124,11 @@ fn after_a_prefetch_a_read_does_not_touch_the_file() {
     let mut log = plain_log(&rt);
     pack_all(&rt, &mut log);
     let unpacking = log
+        .local()
         .prefetch(&rt, Offset(5), 2_000)
         .expect("it is not cached");
     rt.block_on(unpacking).expect("it reads");
-    assert!(log.prefetch(&rt, Offset(5), 2_000).is_none());
+    assert!(log.local().prefetch(&rt, Offset(5), 2_000).is_none());
     rt.sim_disk().fail_reads(100);
     assert!(log.read(Offset(5), log.end(), 2_000, true).is_ok());
 }
@@ -137,8 +138,14 @@ fn prefetches_run_without_being_awaited() {
     let rt = TestRuntime::new(1);
     let mut log = plain_log(&rt);
     pack_all(&rt, &mut log);
-    let starts: Vec<_> = log.segments.iter().take(3).map(|it| it.start).collect();
-    let prefetch = |start: &Offset| log.prefetch(&rt, *start, 2_000);
+    let starts: Vec<_> = log
+        .local
+        .segments
+        .iter()
+        .take(3)
+        .map(|it| it.start)
+        .collect();
+    let prefetch = |start: &Offset| log.local().prefetch(&rt, *start, 2_000);
     let started: Vec<_> = starts.iter().filter_map(prefetch).collect();
     assert_eq!(started.len(), 3);
     // One job for the block table, then those for the blocks; each takes at most 1 ms.
@@ -153,7 +160,7 @@ fn after_two_prefetches_a_lookup_by_timestamp_does_not_touch_the_file() {
         let mut log = plain_log(&rt);
         pack_all(&rt, &mut log);
         for _ in 0..2 {
-            let load = log.prefetch_time(&rt, Some(timestamp));
+            let load = log.local().prefetch_time(&rt, Some(timestamp));
             rt.block_on(load.expect("it is not cached"))
                 .expect("it reads");
         }
@@ -317,7 +324,7 @@ fn a_repair_restores_a_plain_file_and_discards_a_packed_copy_of_the_old_one() {
     assert_eq!(log.swap_packed(stale), Err(CleanError::Changed));
 
     pack_all(&rt, &mut log);
-    let chunk = log.read_chunk(
+    let chunk = log.local().read_chunk(
         &rt,
         crate::SegmentRange {
             no: second.no,
@@ -364,7 +371,7 @@ fn a_log_whose_last_file_is_packed_continues_in_a_new_segment() {
     let rt = TestRuntime::new(1);
     let mut log = plain_log(&rt);
     pack_all(&rt, &mut log);
-    let mut expected = records_below(&log, log.active_segment().start);
+    let mut expected = records_below(&log, log.local().active_segment().start);
     let rt = rt.kill();
     rt.disk().remove("orders-0/3.msg").expect("it exists");
     let (mut log, _) = open(&rt, None, false);
@@ -378,9 +385,9 @@ fn measured(log: &mut TestLog) -> Vec<u64> {
         measured_above_bytes: Some(0),
         ..log.config().clone()
     });
-    while let Some(mut scan) = log.begin_measuring(true) {
+    while let Some(mut scan) = log.local().begin_measuring(true) {
         while !scan.step().expect("it is intact") {}
-        log.finish_measuring(&scan);
+        log.local_mut().finish_measuring(&scan);
     }
     log.segments().map(|it| it.retention_bytes).collect()
 }
@@ -461,7 +468,7 @@ fn a_read_from_a_packed_segment_is_bounded_and_covered_by_its_prefetch() {
     }
     sync(&rt, &mut log);
     pack_all(&rt, &mut log);
-    let unpacking = log.prefetch(&rt, Offset(3), 50 << 20);
+    let unpacking = log.local().prefetch(&rt, Offset(3), 50 << 20);
     rt.block_on(unpacking.expect("it is not cached"))
         .expect("it reads");
     rt.sim_disk().fail_reads(100);

@@ -23,13 +23,13 @@ fn a_read_uses_the_index_entries_that_its_prefetch_loaded() {
         let rt = TestRuntime::new(1);
         let (log, kv) = reopened(&rt);
         // A scan from the start of the segment now ends at the second batch.
-        let first = &log.segments[0];
+        let first = &log.local.segments[0];
         let second = FIRST_BATCH_AT + (first.len - FIRST_BATCH_AT) / first.end.0;
         for at in second..second + 24 {
-            assert!(rt.sim_disk().corrupt(&first.path(&log.dir), at, 0));
+            assert!(rt.sim_disk().corrupt(&first.path(), at, 0));
         }
         if prefetches {
-            let load = log.prefetch(&rt, Offset(300), 1);
+            let load = log.local().prefetch(&rt, Offset(300), 1);
             rt.block_on(load.expect("the index is not in memory"))
                 .expect("it reads");
         }
@@ -43,7 +43,7 @@ fn a_read_uses_the_index_entries_that_its_prefetch_loaded() {
 fn a_truncation_during_a_prefetch_does_not_change_results() {
     let rt = TestRuntime::new(1);
     let (mut log, _) = reopened(&rt);
-    let load = log.prefetch(&rt, Offset(300), 1 << 20);
+    let load = log.local().prefetch(&rt, Offset(300), 1 << 20);
     log.truncate_to(Offset(200), NOW_MS).expect("it truncates");
     sync(&rt, &mut log);
     rt.block_on(load.expect("the index is not in memory"))
@@ -58,9 +58,10 @@ fn a_truncation_during_a_prefetch_does_not_change_results() {
 fn loaded_timestamps_let_a_lookup_skip_segments_without_reading() {
     let rt = TestRuntime::new(1);
     let (log, kv) = reopened(&rt);
-    let load = log.load_max_timestamps(&rt);
-    log.set_max_timestamps(rt.block_on(load.expect("they are not in memory")));
-    assert!(log.load_max_timestamps(&rt).is_none());
+    let load = log.local().load_max_timestamps(&rt);
+    log.local()
+        .set_max_timestamps(rt.block_on(load.expect("they are not in memory")));
+    assert!(log.local().load_max_timestamps(&rt).is_none());
     clear(&kv);
     rt.sim_disk().fail_reads(100);
     assert_eq!(log.offset_for_time(900, log.end()), Ok(None));

@@ -82,7 +82,7 @@ impl Run {
             81 => self.restart(),
             82..=84 => self.publish_checkpoint(),
             85..=86 => self.new_epoch(),
-            87 => drop(self.log.release_idle()),
+            87 => drop(self.log.local_mut().release_idle()),
             88..=90 => self.kill(),
             91..=93 => self.power_loss(),
             94..=95 => self.power_loss_during_sync(),

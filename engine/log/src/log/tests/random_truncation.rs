@@ -24,7 +24,7 @@ impl Run {
             base = batch.end();
             batches.push(batch);
         }
-        let mut segment = self.log.active_segment();
+        let mut segment = self.log.local().active_segment();
         if self.below(4) == 0 {
             let no = SegmentNo(segment.no.0 + self.below(3));
             segment = SegmentBoundary {

@@ -62,6 +62,7 @@ fn readable(log: &TestLog) -> Vec<Option<(u64, String)>> {
 
 fn check(rt: &TestRuntime, log: &TestLog) -> Result<crate::SegmentDigest, crate::Corruption> {
     let mut reading = log
+        .local()
         .begin_scrub(rt, SegmentNo(1))
         .expect("it opens")
         .expect("there");

@@ -255,11 +255,11 @@ fn a_roll_is_replicated_before_the_new_segment_has_records() {
         created_ms,
     };
     assert_eq!(
-        (slice.segment, leader.active_segment()),
+        (slice.segment, leader.local().active_segment()),
         (boundary, boundary)
     );
     follow(&leader, &mut follower, 100);
-    assert_eq!(follower.active_segment(), boundary);
+    assert_eq!(follower.local().active_segment(), boundary);
 }
 
 #[test]

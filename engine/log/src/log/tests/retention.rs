@@ -254,8 +254,8 @@ fn epochs_not_persisted_on_a_full_disk_are_rebuilt_from_the_log() {
 fn idle_sealed_segments_release_their_files_and_indexes() {
     let rt = TestRuntime::new(1);
     let mut log = four_segments(&rt, |_| {});
-    log.release_idle();
-    assert_eq!(log.release_idle(), 3);
+    log.local_mut().release_idle();
+    assert_eq!(log.local_mut().release_idle(), 3);
     assert_eq!(records(&log).len(), 8);
 }
 

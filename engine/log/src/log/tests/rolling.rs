@@ -77,7 +77,7 @@ fn an_idle_log_rolls_by_the_clock_once_and_only_when_it_has_records() {
     assert_eq!(log.roll_if_idle(due_ms), Ok(true));
     assert_eq!(log.roll_if_idle(due_ms * 2), Ok(false));
     assert_eq!(starts(&log), [(0, 0), (1, 1)]);
-    assert_eq!(log.idle_roll_due_ms(), None);
+    assert_eq!(log.local().idle_roll_due_ms(), None);
 }
 
 #[test]

@@ -189,7 +189,7 @@ fn transactions_that_corruption_hides_are_unknown_until_the_segment_is_repaired(
     assert_eq!(aborted(&log, 2, 4), Ok(Vec::new()));
 
     flip();
-    log.invalidate_segment_cache(SegmentNo(1));
+    log.local_mut().invalidate_segment_cache(SegmentNo(1));
     log.segment_verified(SegmentNo(1));
     assert_eq!(aborted(&log, 0, 4), Ok(vec![(7, 0, 1)]));
 }

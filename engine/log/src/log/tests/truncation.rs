@@ -344,7 +344,7 @@ fn replicas_truncated_at_the_same_offset_continue_with_identical_files() {
         sync(&rt, &mut log);
         append_branch(&mut log, "new", 2, NEW_END);
         rt.disk()
-            .read(&format!("orders-0/{}.msg", log.active_segment().no))
+            .read(&format!("orders-0/{}.msg", log.local().active_segment().no))
     };
     let files = [NOW_MS, NOW_MS + 700].map(cut_at);
     assert!(files[0].as_ref().is_ok_and(|file| !file.is_empty()));

@@ -115,7 +115,10 @@ fn a_read_and_a_scrub_report_a_newer_frame_before_the_recovery_point() {
         read.err(),
         Some(ReadError::Disk(DiskError::unknown_format(SEALED)))
     );
-    let scrub = log.begin_scrub(&rt, SegmentNo(0)).expect("it opens");
+    let scrub = log
+        .local()
+        .begin_scrub(&rt, SegmentNo(0))
+        .expect("it opens");
     let found = rt.block_on(scrub.expect("it is sealed").step());
     assert!(found.is_err_and(|it| it.is_unknown_format()));
 }

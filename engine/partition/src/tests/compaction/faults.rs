@@ -134,8 +134,9 @@ fn replicas_agree_on_every_key_under_random_schedules() {
                 }
                 37.. if at != other => {
                     world.catch_up(other);
-                    let sealed: Vec<_> =
-                        world.at(at).with_log(|log| log.sealed_segments().collect());
+                    let sealed: Vec<_> = world
+                        .at(at)
+                        .with_log(|log| log.local().sealed_segments().collect());
                     if let Some(segment) = sealed.get(draw(sealed.len().max(1))) {
                         world.repair(at, segment.no, other);
                     }

@@ -302,7 +302,8 @@ impl MinBytesConsumer {
                 self.partition.partition as u32,
             ))?;
             let offset = Offset::from_wire(fetched.offset)?;
-            partition.with_log(|log| (log.start() <= offset).then(|| log.segment_end(offset)))
+            partition
+                .with_log(|log| (log.start() <= offset).then(|| log.local().segment_end(offset)))
         };
         segment_end().is_some_and(|end| end.wire() >= fetched.high_watermark)
     }

@@ -117,7 +117,7 @@ impl Fetch<'_> {
                 return false;
             };
             let from = Offset::from_wire(planned.params.fetch_offset).unwrap_or(Offset::ZERO);
-            partition.with_log(|log| log.segment_end(from)) < self.isolation.limit(offsets)
+            partition.with_log(|log| log.local().segment_end(from)) < self.isolation.limit(offsets)
         };
         plant!("waits-at-segment-end" => return false);
         self.plan.iter().zip(found).any(is_older)

@@ -252,8 +252,10 @@ impl Watched {
             return;
         };
         self.next = self.next.max(replica.offsets().start);
-        let segment_end =
-            replica.with_log(|log| log.segment_end(self.next.clamp(log.start(), log.end())));
+        let segment_end = replica.with_log(|log| {
+            log.local()
+                .segment_end(self.next.clamp(log.start(), log.end()))
+        });
         // A failed read is repeated at the next call.
         let Ok(records) = source::read(router, key, self.next, READ_BYTES, Duration::ZERO).await
         else {

@@ -5,11 +5,11 @@ use std::future::Future;
 use highwater_runtime::{DiskError, File, FileBackend, Runtime};
 use highwater_types::{Knob, Offset, Position, SegmentNo};
 
-use super::{Log, SegmentRange};
+use super::LocalLog;
+use super::describe::SegmentRange;
 use crate::content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 use crate::packed::{BlockCache, SegmentFile};
 use crate::segment::Segment;
-use crate::verified::VerifiedRanges;
 
 /// The chunk size for scrub reads and for sending a segment to another replica.
 const CHUNK_BYTES: Knob<u64> = Knob::new("log.scrub.read.bytes", 1 << 20);
@@ -31,7 +31,7 @@ pub struct SegmentScrub {
     chunk: Vec<u8>,
 }
 
-impl Log {
+impl LocalLog {
     /// Starts a scrub of the sealed segment `no`. Returns `None` if it does not exist or is active.
     ///
     /// # Errors
@@ -41,31 +41,21 @@ impl Log {
         rt: &Runtime,
         no: SegmentNo,
     ) -> Result<Option<SegmentScrub>, DiskError> {
-        let Some(segment) = self.sealed(no) else {
+        let Some(segment) = self.segments.find_sealed(no) else {
             return Ok(None);
         };
         Ok(Some(SegmentScrub {
             runtime: rt.clone(),
-            file: self.disk.open(&segment.path(&self.dir))?,
-            path: segment.path(&self.dir),
+            file: self.dir.disk.open(&segment.path())?,
+            path: segment.path(),
             blocks: BlockCache::default(),
             detected: None,
             start: segment.start,
             len: segment.len,
             at: 0,
-            verifier: SegmentVerifier::new(segment.start, segment.end, self.crc_seed),
+            verifier: SegmentVerifier::new(segment.start, segment.end, self.dir.crc_seed),
             chunk: Vec::new(),
         }))
-    }
-
-    /// Records that segment `no` is corrupt, so that its bytes are verified before they are served.
-    pub fn invalidate_segment_cache(&mut self, no: SegmentNo) {
-        if let Some(segment) = self.segments.iter_mut().find(|segment| segment.no == no) {
-            let cache = segment.cache_mut();
-            cache.verified = VerifiedRanges::default();
-            // The index may end early because of the corruption, or may predate it.
-            cache.drop_index();
-        }
     }
 
     /// Reads up to 1 MiB of the sealed segment `no` from position `at`, for another replica's
@@ -82,10 +72,10 @@ impl Log {
         at: u64,
     ) -> Result<Option<impl Future<Output = Result<Vec<u8>, DiskError>> + use<>>, DiskError> {
         let same = |segment: &&Segment| (segment.start, segment.end) == (start, end);
-        let Some(segment) = self.sealed(no).filter(same) else {
+        let Some(segment) = self.segments.find_sealed(no).filter(same) else {
             return Ok(None);
         };
-        let file = segment.file(&self.disk, &self.dir)?;
+        let file = segment.file()?;
         let left = segment.len.min(file.len()).saturating_sub(at);
         let (rt, bytes) = (rt.clone(), vec![0; left.min(CHUNK_BYTES.get()) as usize]);
         Ok(Some(async move {
@@ -96,15 +86,9 @@ impl Log {
     /// The expected header bytes of the sealed segment `no`, or `None` if it does not exist.
     #[must_use]
     pub fn header_of(&self, no: SegmentNo) -> Option<Vec<u8>> {
-        let segment = self.sealed(no)?;
-        let header = self.header(no, segment.start, segment.created_ms);
+        let segment = self.segments.find_sealed(no)?;
+        let header = self.dir.header(no, segment.start, segment.created_ms);
         Some(header.encode().to_vec())
-    }
-
-    /// Returns segment `no` if it is sealed.
-    pub(super) fn sealed(&self, no: SegmentNo) -> Option<&Segment> {
-        let (_, sealed) = self.segments.split_last()?;
-        sealed.iter().find(|segment| segment.no == no)
     }
 }
 

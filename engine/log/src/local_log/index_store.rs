@@ -7,14 +7,14 @@ use crate::index::{IndexEntry, KvIndex};
 use crate::segment_size::StoredSize;
 
 /// The index store of one log. If the broker runs without one, nothing is queued or found.
-pub(super) struct IndexStore {
+pub(crate) struct IndexStore {
     kv: Option<Kv>,
     keys: KvIndex,
     pending: Vec<KvOp>,
 }
 
 impl IndexStore {
-    pub(super) fn new(kv: Option<&Kv>, keys: KvIndex) -> Self {
+    pub(crate) fn new(kv: Option<&Kv>, keys: KvIndex) -> Self {
         Self {
             kv: kv.cloned(),
             keys,
@@ -23,43 +23,43 @@ impl IndexStore {
     }
 
     /// The store and this log's keys in it, for reads that run without the log's lock.
-    pub(super) fn reader(&self) -> Option<(Kv, KvIndex)> {
+    pub(crate) fn reader(&self) -> Option<(Kv, KvIndex)> {
         Some((self.kv.clone()?, self.keys))
     }
 
     /// See [`KvIndex::summary`].
-    pub(super) fn summary(&self, no: SegmentNo, tag: u64) -> Option<i64> {
+    pub(crate) fn summary(&self, no: SegmentNo, tag: u64) -> Option<i64> {
         self.keys.summary(self.kv.as_ref()?, no, tag)
     }
 
     /// Deletes the stale entries of segment `no` immediately. A failure is harmless, because each
     /// entry is verified before it is used.
-    pub(super) fn delete_now(&self, no: SegmentNo) {
+    pub(crate) fn delete_now(&self, no: SegmentNo) {
         if let Some(kv) = &self.kv {
             let _ = kv.write(&[self.keys.delete_from(no, 0)]);
         }
     }
 
-    pub(super) fn put(&mut self, no: SegmentNo, entry: IndexEntry) {
+    pub(crate) fn put(&mut self, no: SegmentNo, entry: IndexEntry) {
         self.queue(|keys| keys.put(no, entry));
     }
 
     /// Queues [`KvIndex::put_summary`].
-    pub(super) fn put_summary(&mut self, no: SegmentNo, tag: u64, max_timestamp: i64) {
+    pub(crate) fn put_summary(&mut self, no: SegmentNo, tag: u64, max_timestamp: i64) {
         self.queue(|keys| keys.put_summary(no, tag, max_timestamp));
     }
 
-    pub(super) fn put_size(&mut self, no: SegmentNo, size: &StoredSize) {
+    pub(crate) fn put_size(&mut self, no: SegmentNo, size: &StoredSize) {
         self.queue(|keys| size.put(keys.size_key(no)));
     }
 
     /// Queues [`KvIndex::delete_from`].
-    pub(super) fn delete_from(&mut self, no: SegmentNo, position: u64) {
+    pub(crate) fn delete_from(&mut self, no: SegmentNo, position: u64) {
         self.queue(|keys| keys.delete_from(no, position));
     }
 
     /// Returns the store and the queued operations for a sync job, if there are any.
-    pub(super) fn take_pending(&mut self) -> Option<(Kv, Vec<KvOp>)> {
+    pub(crate) fn take_pending(&mut self) -> Option<(Kv, Vec<KvOp>)> {
         let kv = self.kv.as_ref().filter(|_| !self.pending.is_empty())?;
         Some((kv.clone(), std::mem::take(&mut self.pending)))
     }

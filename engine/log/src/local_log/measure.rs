@@ -6,16 +6,15 @@
 use std::sync::Arc;
 
 use highwater_record::Packing;
-use highwater_types::Offset;
 
-use super::Log;
+use super::LocalLog;
 use crate::cleaner::{SegmentId, SegmentReader};
 use crate::packed::{BlockEncoder, CODEC};
 use crate::segment::Segment;
 use crate::segment_size::{SegmentSize, SizeScan, StoredSize};
 
-impl Log {
-    /// Whether [`Log::begin_measuring`] has work. `can_pack`: the packer works, and will find the packed
+impl LocalLog {
+    /// Whether [`LocalLog::begin_measuring`] has work. `can_pack`: the packer works, and will find the packed
     /// lengths.
     #[must_use]
     pub fn has_segment_to_measure(&self, can_pack: bool) -> bool {
@@ -27,7 +26,7 @@ impl Log {
     pub fn begin_measuring(&self, can_pack: bool) -> Option<SizeScan> {
         let (segment, file) = self
             .segments_to_measure(can_pack)
-            .find_map(|it| Some((it, self.healthy_file(it).ok()?)))?;
+            .find_map(|it| Some((it, it.healthy_file().ok()?)))?;
         let unmeasured_end = segment.unmeasured_end();
         let id = SegmentId {
             end: unmeasured_end.unwrap_or(segment.end),
@@ -36,9 +35,9 @@ impl Log {
         Some(SizeScan {
             id,
             version: Arc::clone(&segment.version),
-            reader: SegmentReader::new(file.clone(), segment.path(&self.dir), id, self.crc_seed),
+            reader: SegmentReader::new(file.clone(), segment.path(), id, self.dir.crc_seed),
             file,
-            encoder: BlockEncoder::new(self.crc_seed, self.config.packing.batch_codec, CODEC),
+            encoder: BlockEncoder::new(self.dir.crc_seed, self.config.packing.batch_codec, CODEC),
             store: self
                 .index_store
                 .reader()
@@ -55,7 +54,7 @@ impl Log {
     /// Adopts what `scan` has found, also after an error, unless its segment has changed. At most one
     /// scan per log may be in progress.
     pub fn finish_measuring(&mut self, scan: &SizeScan) {
-        let active = self.last().no;
+        let active = self.segments.active().no;
         let Some(segment) = self
             .segments
             .iter_mut()
@@ -78,7 +77,7 @@ impl Log {
     }
 
     /// See [`crate::SegmentInfo::retention_bytes`].
-    pub(super) fn retention_len(&self, segment: &Segment) -> u64 {
+    pub(crate) fn retention_len(&self, segment: &Segment) -> u64 {
         let packed_len = match segment.packed {
             _ if segment.unmeasured_end().is_some() => 0,
             Some(_) => segment.stored_len(),
@@ -91,7 +90,7 @@ impl Log {
     }
 
     /// Queues the sums of the segment `at` for the index store, if they are complete.
-    pub(super) fn store_size(&mut self, at: usize) {
+    pub(crate) fn store_size(&mut self, at: usize) {
         let segment = &self.segments[at];
         if segment.size.batches.frames() + crate::segment::FIRST_BATCH_AT == segment.len {
             let size = StoredSize {
@@ -105,7 +104,7 @@ impl Log {
     }
 
     fn packing_of(&self, segment: &Segment) -> Packing {
-        if segment.packed.is_some() || self.is_packed_by_settings(segment) {
+        if segment.packed.is_some() || self.packing().is_packed_by_settings(segment) {
             Packing::Packed
         } else {
             Packing::Plain
@@ -121,19 +120,12 @@ impl Log {
                 .is_some_and(|it| plain_len() > it);
         let segments = if is_needed { &self.segments[..] } else { &[] };
         segments.iter().rev().filter(move |it| {
-            let lacks_estimate = it.no != self.last().no
+            let lacks_estimate = !self.segments.is_active(it)
                 && it.packed.is_none()
                 && it.size.packed_estimate.is_none()
-                && !(can_pack && self.awaits_packing(it))
+                && !(can_pack && self.packing().awaits_packing(it))
                 && it.size.batches.needs_packed_len(self.packing_of(it));
             it.broken.is_none() && (it.unmeasured_end().is_some() || lacks_estimate)
         })
-    }
-}
-
-impl Segment {
-    /// The end of the batches that [`Segment::size`] lacks, if there are any.
-    pub(super) fn unmeasured_end(&self) -> Option<Offset> {
-        Some(self.size.from.unwrap_or(self.end)).filter(|it| *it > self.start)
     }
 }

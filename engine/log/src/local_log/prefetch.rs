@@ -9,11 +9,9 @@ use std::sync::Arc;
 use highwater_runtime::{DiskError, FileBackend, Runtime};
 use highwater_types::{Offset, SegmentNo};
 
-use super::Log;
-use super::read::PACKED_BYTES_MAX;
-use crate::SegmentFile;
+use super::{LocalLog, PACKED_BYTES_MAX};
 use crate::index::{PositionBounds, PositionIndex, delta};
-use crate::packed::ReadFormat;
+use crate::packed::{ReadFormat, SegmentFile};
 use crate::segment::{FIRST_BATCH_AT, Segment};
 
 /// The maximum number of bytes after an index entry that a prefetch covers to find a batch. The
@@ -35,17 +33,17 @@ pub type Prefetch = Pin<Box<dyn Future<Output = Result<(), DiskError>>>>;
 #[derive(Debug)]
 pub struct MaxTimestamps(Vec<(SegmentNo, u64, i64)>);
 
-impl Log {
-    /// Loads the bytes that [`Log::find`] would read at `from` into the page cache, or for a packed
+impl LocalLog {
+    /// Loads the bytes that [`crate::Log::find`] would read at `from` into the page cache, or for a packed
     /// segment into the block cache. Returns `None` if they are already cached or there is nothing
     /// to read.
     pub fn prefetch(&self, rt: &Runtime, from: Offset, max_bytes: usize) -> Option<Prefetch> {
         if from < self.start || from >= self.end() {
             return None;
         }
-        let segment = &self.segments[self.segment_at(from)];
+        let segment = self.segments.containing(from);
         // The read itself will report any error.
-        let file = self.healthy_file(segment).ok()?;
+        let file = segment.healthy_file().ok()?;
         if let Some(packed) = file.as_packed() {
             return packed.unpack_ahead(
                 rt,
@@ -73,7 +71,7 @@ impl Log {
     }
 
     /// Reads the largest timestamps of the sealed segments that are not in memory, for
-    /// [`Log::set_max_timestamps`]. Returns `None` if there are none. The future does not need the
+    /// [`LocalLog::set_max_timestamps`]. Returns `None` if there are none. The future does not need the
     /// log's lock.
     pub fn load_max_timestamps(
         &self,
@@ -96,7 +94,7 @@ impl Log {
 
     /// Keeps the timestamps of those segments that have not changed since they were loaded.
     pub fn set_max_timestamps(&self, loaded: MaxTimestamps) {
-        let sealed = &self.segments[..self.segments.len() - 1];
+        let sealed = self.segments.sealed();
         for (no, tag, max) in loaded.0 {
             if let Ok(at) = sealed.binary_search_by_key(&no, |it| it.no)
                 && sealed[at].summary_tag() == tag
@@ -106,8 +104,8 @@ impl Log {
         }
     }
 
-    /// Like [`Log::prefetch`], for [`Log::offset_for_time`] with `timestamp`, or for
-    /// [`Log::max_timestamp`] without. The first call may load only the segment's index; a second
+    /// Like [`LocalLog::prefetch`], for [`crate::Log::offset_for_time`] with `timestamp`, or for
+    /// [`crate::Log::max_timestamp`] without. The first call may load only the segment's index; a second
     /// one then loads the batches.
     pub fn prefetch_time(&self, rt: &Runtime, timestamp: Option<i64>) -> Option<Prefetch> {
         let live = self.segments.iter();
@@ -118,7 +116,7 @@ impl Log {
             let max = self.known_max_timestamp(it);
             max.is_none_or(|max| max >= timestamp)
         })?;
-        let file = self.healthy_file(segment).ok()?;
+        let file = segment.healthy_file().ok()?;
         let load = match file.as_packed() {
             // No block contains this offset, so only the block table is loaded.
             Some(packed) => packed.unpack_ahead(rt, Offset::MAX, 0, ReadFormat::Frames),
@@ -135,14 +133,14 @@ impl Log {
     }
 
     fn known_max_timestamp(&self, segment: &Segment) -> Option<i64> {
-        if segment.no == self.last().no {
+        if self.segments.is_active(segment) {
             Some(self.active.max_timestamp)
         } else {
             segment.cache().max_timestamp
         }
     }
 
-    /// Loads on the compute pool what [`Log::ensure_index`] reads: the stored entries, and the
+    /// Loads on the compute pool what [`LocalLog::ensure_index`] reads: the stored entries, and the
     /// batches after the last one. Also loads the batches of `read`, an offset delta with a byte
     /// limit. Returns `None` if the entries are in memory.
     fn load_index(

@@ -1,13 +1,13 @@
 //! Finds the batch that contains an offset: a floor lookup in the index, then a short scan.
 
-use highwater_record::{BatchHead, Corrupt, CrcSeed};
-use highwater_runtime::DiskError;
-use highwater_types::Offset;
+use highwater_record::{BatchHead, BatchKind, CrcSeed, StoredBatch};
+use highwater_runtime::FileBackend;
+use highwater_types::{Offset, Position};
 
-use super::Log;
-use crate::SegmentFile;
+use super::LocalLog;
 use crate::error::ReadError;
 use crate::index::{IndexEntry, KV_BYTES, PositionIndex, delta};
+use crate::packed::SegmentFile;
 use crate::scan::{BatchScanner, ScanError};
 use crate::segment::{FIRST_BATCH_AT, Segment};
 
@@ -16,15 +16,36 @@ use crate::segment::{FIRST_BATCH_AT, Segment};
 const AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
 /// A batch header with its file and position.
-pub(super) struct LocatedBatch {
-    pub(super) file: SegmentFile,
-    pub(super) at: u64,
-    pub(super) head: BatchHead,
+pub(crate) struct LocatedBatch {
+    pub(crate) file: SegmentFile,
+    pub(crate) at: u64,
+    pub(crate) head: BatchHead,
 }
 
-impl Log {
+impl LocatedBatch {
+    /// Whether the batch has a record or marker at or after `from`; true if it is unreadable.
+    pub(crate) fn has_frame_from(&self, from: Offset, seed: CrcSeed) -> bool {
+        let head = &self.head;
+        if head.facts.kind == BatchKind::Placeholder {
+            return false;
+        }
+        if head.first_offset >= from || !head.facts.has_gaps() {
+            return true;
+        }
+        let Ok(bytes) = self.file.view(self.at, head.len()) else {
+            return true;
+        };
+        let Ok(Some(batch)) = StoredBatch::parse(&bytes, Position(self.at), seed) else {
+            return true;
+        };
+        let mut frames = batch.verified_frames();
+        frames.any(|frame| frame.map_or(true, |frame| frame.offset >= from))
+    }
+}
+
+impl LocalLog {
     /// The first batch of `segment` that ends after `offset`.
-    pub(super) fn seek(
+    pub(crate) fn seek(
         &self,
         segment: &Segment,
         offset: Offset,
@@ -42,8 +63,8 @@ impl Log {
                     });
                 }
                 Ok(Some(_)) => {}
-                Ok(None) => return Err(self.missing(segment, hops.at(), offset)),
-                Err(error) => return Err(self.read_error(segment, error)),
+                Ok(None) => return Err(segment.missing(hops.at(), offset)),
+                Err(error) => return Err(segment.read_error(error)),
             }
         }
     }
@@ -51,12 +72,12 @@ impl Log {
     /// Returns a scanner of `segment` that starts at the index entry selected by `pick`, and that
     /// entry. Without an entry it starts at the first batch. If the entry does not point to its
     /// batch, the index is rebuilt first.
-    pub(super) fn scanner_from(
+    pub(crate) fn scanner_from(
         &self,
         segment: &Segment,
         pick: impl Fn(&PositionIndex) -> Option<IndexEntry>,
     ) -> Result<(BatchScanner, Option<IndexEntry>), ReadError> {
-        let file = self.healthy_file(segment)?;
+        let file = segment.healthy_file()?;
         match self.ensure_index(segment, &file) {
             // Batches before the unreadable sector can still be found.
             Err(ReadError::Disk(_)) if segment.cache().index.is_some() => {}
@@ -66,44 +87,13 @@ impl Log {
         // A packed file's index is its block table, which a corrupt block does not invalidate.
         if let Some(entry) = picked
             && segment.packed.is_none()
-            && !self.entry_is_valid(segment, &file, entry)?
+            && !segment.entry_is_valid(&file, entry)?
         {
             self.index_store.delete_now(segment.no);
             self.build_index(segment, &file, PositionIndex::default())?;
             picked = segment.cache().index.as_ref().and_then(&pick);
         }
-        Ok((walk(segment, &file, picked, self.crc_seed), picked))
-    }
-
-    /// Returns the segment's file, or an error if its header is corrupt.
-    pub(super) fn healthy_file(&self, segment: &Segment) -> Result<SegmentFile, ReadError> {
-        if let Some(corrupt) = segment.broken {
-            return Err(ReadError::of_frame(
-                segment.no,
-                segment.path(&self.dir),
-                corrupt,
-            ));
-        }
-        Ok(segment.file(&self.disk, &self.dir)?)
-    }
-
-    /// Whether a batch with the entry's offset starts at its position.
-    pub(super) fn entry_is_valid(
-        &self,
-        segment: &Segment,
-        file: &SegmentFile,
-        entry: IndexEntry,
-    ) -> Result<bool, DiskError> {
-        let position = u64::from(entry.position);
-        if position < FIRST_BATCH_AT || position >= segment.len {
-            return Ok(false);
-        }
-        let expected = segment.start.0 + u64::from(entry.offset_delta);
-        match BatchScanner::new(file, position, segment.len, self.crc_seed).next() {
-            Ok(Some((_, head))) => Ok(head.base_offset().0 == expected),
-            Ok(None) | Err(ScanError::Corrupt(_)) => Ok(false),
-            Err(ScanError::Disk(error)) => Err(error),
-        }
+        Ok((walk(segment, &file, picked, self.dir.crc_seed), picked))
     }
 
     /// Loads the segment's index into memory: valid entries come from the index store, the rest
@@ -111,7 +101,7 @@ impl Log {
     ///
     /// # Errors
     /// `Disk` if a sector is unreadable. The index then covers the data before that sector.
-    pub(super) fn ensure_index(
+    pub(crate) fn ensure_index(
         &self,
         segment: &Segment,
         file: &SegmentFile,
@@ -142,7 +132,7 @@ impl Log {
             let load = || keys.load(&kv, segment.no, segment.len);
             index = prefetched.get().cloned().unwrap_or_else(load);
             if let Some(last) = index.last()
-                && !matches!(self.entry_is_valid(segment, file, last), Ok(true))
+                && !matches!(segment.entry_is_valid(file, last), Ok(true))
             {
                 index = PositionIndex::default();
             }
@@ -158,7 +148,7 @@ impl Log {
         file: &SegmentFile,
         mut index: PositionIndex,
     ) -> Result<(), ReadError> {
-        let is_active = segment.no == self.last().no;
+        let is_active = self.segments.is_active(segment);
         let every = if is_active {
             self.config.index_bytes
         } else {
@@ -166,7 +156,7 @@ impl Log {
         };
         let last = index.last();
         let mut max = last.map_or(i64::MIN, |entry| entry.max_before);
-        let mut hops = walk(segment, file, last, self.crc_seed);
+        let mut hops = walk(segment, file, last, self.dir.crc_seed);
         let mut failed = None;
         loop {
             let (at, head) = match hops.next() {
@@ -204,26 +194,22 @@ impl Log {
         Ok(())
     }
 
-    /// The time at which `segment` was sealed: the creation time of the next segment.
-    pub(super) fn sealed_ms(&self, segment: &Segment) -> i64 {
-        let next = self.segments.iter().find(|next| next.no > segment.no);
-        next.map_or(segment.created_ms, |next| next.created_ms)
-    }
-
     /// An upper bound for the timestamps in `segment`. The records of a sealed segment arrived
     /// before the next segment was created, and their timestamps were checked against the clock
     /// then.
-    pub(super) fn newest_possible_ms(&self, segment: &Segment) -> i64 {
-        if segment.no == self.last().no {
+    pub(crate) fn newest_possible_ms(&self, segment: &Segment) -> i64 {
+        if self.segments.is_active(segment) {
             return self.active.max_timestamp;
         }
         let ahead = self.config.timestamp_after_max_ms.min(AHEAD_MS_MAX);
-        self.sealed_ms(segment).saturating_add(ahead.cast_signed())
+        self.segments
+            .sealed_ms(segment)
+            .saturating_add(ahead.cast_signed())
     }
 
     /// The largest timestamp in `segment`, -1 for none.
-    pub(super) fn max_timestamp_of(&self, segment: &Segment) -> Result<i64, ReadError> {
-        if segment.no == self.last().no {
+    pub(crate) fn max_timestamp_of(&self, segment: &Segment) -> Result<i64, ReadError> {
+        if self.segments.is_active(segment) {
             return Ok(self.active.max_timestamp);
         }
         if let Some(max) = segment.cache().max_timestamp {
@@ -233,7 +219,7 @@ impl Log {
             segment.cache().max_timestamp = Some(max);
             return Ok(max);
         }
-        let file = self.healthy_file(segment)?;
+        let file = segment.healthy_file()?;
         self.ensure_index(segment, &file)?;
         if let Some(max) = segment.cache().max_timestamp {
             return Ok(max);
@@ -242,29 +228,6 @@ impl Log {
         let index = segment.cache().index.take().unwrap_or_default();
         self.build_index(segment, &file, index)?;
         Ok(segment.cache().max_timestamp.unwrap_or(-1))
-    }
-
-    pub(super) fn missing(&self, segment: &Segment, at: u64, offset: Offset) -> ReadError {
-        ReadError::Missing {
-            segment: segment.no,
-            file: segment.path(&self.dir),
-            at,
-            offset,
-        }
-    }
-
-    pub(super) fn read_error(&self, segment: &Segment, error: ScanError) -> ReadError {
-        match error {
-            ScanError::Disk(error) => error.into(),
-            ScanError::Corrupt(corrupt) => self.corrupt(segment, corrupt),
-        }
-    }
-
-    pub(super) fn corrupt(&self, segment: &Segment, mut corrupt: Corrupt) -> ReadError {
-        if let Some(file) = &segment.cache().file {
-            corrupt.reason = file.cause_of(corrupt.reason);
-        }
-        ReadError::of_frame(segment.no, segment.path(&self.dir), corrupt)
     }
 }
 

@@ -1,0 +1,86 @@
+//! Reads for Fetch that copy v2 batches from encoded blocks (ADR 29).
+
+use std::ops::Range;
+
+use highwater_runtime::{File, Runtime};
+use highwater_types::Offset;
+
+use super::prefetch::Prefetch;
+use super::{LocalLog, PACKED_BYTES_MAX};
+use crate::EncodedLimits;
+use crate::packed::{BlockRead, ReadFormat, Table};
+use crate::segment::Segment;
+
+impl LocalLog {
+    /// Finds the encoded blocks for a read of `offsets`, which are committed and start at or after the log
+    /// start offset. Returns `None` if the first offset is in no such block; use [`crate::Log::find`] then.
+    #[must_use]
+    pub fn find_encoded(&self, offsets: Range<Offset>, limits: EncodedLimits) -> Option<BlockRead> {
+        if self.failed.is_some() || !(self.start..self.end()).contains(&offsets.start) {
+            return None;
+        }
+        let segment = self.segments.containing(offsets.start);
+        // The file may still have records that were truncated.
+        let offsets = offsets.start..offsets.end.min(segment.end);
+        let max_bytes = (limits.max_bytes).min(PACKED_BYTES_MAX.get().max(limits.min_bytes));
+        let read = self.with_blocks(segment, |file, table| {
+            BlockRead::find(file, table, offsets, max_bytes)
+        });
+        Some(read?.with_buffers(&self.config.packing.buffers))
+    }
+
+    /// Where a read of frames at `from` should end, so that the next read gets compressed batches: the base
+    /// offset of the next encoded block, if that is within `limits`.
+    #[must_use]
+    pub fn next_encoded_offset(&self, from: Offset, limits: EncodedLimits) -> Option<Offset> {
+        if self.failed.is_some() || !(self.start..self.end()).contains(&from) {
+            return None;
+        }
+        let segment = self.segments.containing(from);
+        let distance = limits.min_bytes as u64..limits.max_bytes as u64;
+        self.with_blocks(segment, |_, table| table.next_encoded(from, distance))
+    }
+
+    /// Like [`LocalLog::prefetch`], for a read that begins with [`LocalLog::find_encoded`].
+    pub fn prefetch_encoded(
+        &self,
+        rt: &Runtime,
+        from: Offset,
+        limits: EncodedLimits,
+    ) -> Option<Prefetch> {
+        if !(self.start..self.end()).contains(&from) {
+            return None;
+        }
+        let segment = self.segments.containing(from);
+        if segment.packed.is_some()
+            && let Some(packed) = segment.healthy_file().ok()?.as_packed()
+            && !packed.has_table()
+        {
+            let max_bytes = limits.max_bytes.min(PACKED_BYTES_MAX.get());
+            return packed.unpack_ahead(rt, from, max_bytes, ReadFormat::Encoded);
+        }
+        let Some(read) = self.find_encoded(from..Offset::MAX, limits) else {
+            return self.prefetch(rt, from, limits.max_bytes);
+        };
+        let cold = read.prefetch()?;
+        Some(Box::pin(async move {
+            // The read falls back to the frames, and reports any error of those.
+            let _ = cold.await;
+            Ok(())
+        }))
+    }
+
+    /// Calls `read` with the packed file of `segment`, complete or partial, if there is one.
+    fn with_blocks<T>(
+        &self,
+        segment: &Segment,
+        read: impl FnOnce(&File, &Table) -> Option<T>,
+    ) -> Option<T> {
+        if segment.packed.is_none() {
+            return segment.partial.with_blocks(read);
+        }
+        let file = segment.healthy_file().ok()?;
+        let packed = file.as_packed()?;
+        read(&packed.file, &*packed.table().ok()?)
+    }
+}
