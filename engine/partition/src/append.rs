@@ -9,7 +9,7 @@ use highwater_types::{Offset, plant};
 
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
-use crate::{AckError, DelayedFetch, Isolation, Partition, ProduceError, Status};
+use crate::{AckError, Partition, ProduceError, Status};
 
 /// Kafka's batch attribute for `LogAppendTime`.
 const TIMESTAMP_TYPE: u16 = 1 << 3;
@@ -136,12 +136,6 @@ impl Partition {
             duplicate: appended.duplicate,
             ack,
         })
-    }
-
-    /// Returns the error for waiting acks=all batches if the partition is under min ISR.
-    pub fn min_isr_error(&self) -> Option<AckError> {
-        let (in_sync, min) = self.lock().isr_shortfall()?;
-        Some(AckError::NotEnoughReplicas { in_sync, min })
     }
 
     /// Records that the batch with producer sequence `producer` was rejected, for any reason, and will
@@ -278,40 +272,6 @@ impl ReplicaState {
         self.notify_subscribers();
     }
 
-    /// Advances the high watermark to `to`, completes delayed produces and wakes delayed fetches.
-    pub(crate) fn commit_to(&mut self, to: Offset) {
-        let before = self.offsets;
-        if !self.offsets.committed(to) {
-            return;
-        }
-        self.update_last_stable();
-        if self.sync.on_commit(to) {
-            self.delayed_fetches.wake();
-        }
-        self.delayed_produces.acks.complete_through(to, &Ok(()));
-        let is_plain =
-            before.last_stable == before.high_watermark && self.offsets.last_stable == to;
-        // Recovered records have no byte counts, so committing them wakes every delayed fetch.
-        let is_recovered = self.append_sizes.is_empty();
-        if let Some(gained) = self.append_sizes.commit_to(to) {
-            plant!("commit-wakes-no-fetch" => let gained = 0);
-            let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
-            let fetches = &self.delayed_fetches;
-            fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);
-            if is_plain {
-                fetches.at(Isolation::ReadCommitted).for_each(add_bytes);
-            }
-        } else if is_recovered {
-            self.delayed_fetches.wake();
-        }
-        if !is_plain && self.offsets.last_stable > before.last_stable {
-            // The number of bytes that became stable is unknown.
-            let fetches = self.delayed_fetches.at(Isolation::ReadCommitted);
-            fetches.for_each(DelayedFetch::wake);
-        }
-        self.notify_subscribers();
-    }
-
     /// Checks that the partition can accept a produce with `acks`.
     pub(crate) fn may_append(&self, acks: Acks) -> Result<(), ProduceError> {
         match self.lifecycle.status() {
@@ -337,7 +297,7 @@ impl ReplicaState {
     }
 
     /// Returns the ISR size and the required size if the partition is under min ISR.
-    fn isr_shortfall(&self) -> Option<(usize, usize)> {
+    pub(crate) fn isr_shortfall(&self) -> Option<(usize, usize)> {
         let Role::Leading(leader_state) = &self.role else {
             return None;
         };

@@ -8,9 +8,32 @@ use std::collections::VecDeque;
 use highwater_runtime::task::oneshot;
 use highwater_types::Offset;
 
-use crate::AckError;
+use crate::{AckError, Partition};
 
 type Outcome = Result<(), AckError>;
+
+/// Delayed produces.
+impl Partition {
+    /// Returns the error for waiting acks=all batches if the partition is under min ISR.
+    pub fn min_isr_error(&self) -> Option<AckError> {
+        let (in_sync, min) = self.lock().isr_shortfall()?;
+        Some(AckError::NotEnoughReplicas { in_sync, min })
+    }
+
+    /// Fails the acks=all delayed produces that were already in the log at the previous call.
+    /// Called periodically while this broker is isolated, because another broker may be the leader
+    /// by now.
+    ///
+    /// The batches stay in the log and are committed if the followers resume fetching. Until then,
+    /// new acks=all batches are rejected immediately.
+    pub fn fail_delayed_produces(&self) {
+        let mut state = self.lock();
+        let end = state.log.end();
+        if state.delayed_produces.fail_isolated(end) {
+            self.runtime.mark("produce.delayed-failed");
+        }
+    }
+}
 
 /// The delayed produces of one partition.
 #[derive(Default)]

@@ -4,13 +4,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_log::{LogError, ReplicaError};
+use highwater_log::ReplicaError;
 use highwater_replication::truncation_offset;
 use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary, plant};
 
+use crate::Partition;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
-use crate::{Offsets, Partition};
 
 /// The backoff before a follower refetches records that it could not append.
 pub(crate) const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
@@ -130,19 +130,6 @@ impl Partition {
 }
 
 impl ReplicaState {
-    /// Moves the log end into the leader's range of offsets, `[start, end]`.
-    fn handle_out_of_range(&mut self, start: Offset, end: Offset) {
-        let own = self.log.end();
-        if end < own {
-            self.truncate(end);
-        } else if start > own {
-            self.truncate_fully_and_start_at(start);
-        } else {
-            // The leader does not know this log's latest epoch, or did not when it responded.
-            self.refetch_after(REFETCH_BACKOFF);
-        }
-    }
-
     /// Appends the leader's batches unchanged.
     fn append_as_follower(&mut self, segment: SegmentBoundary, bytes: &Bytes) {
         if !bytes.is_empty() && self.config.disk_full.load(Ordering::Relaxed) {
@@ -240,92 +227,5 @@ impl ReplicaState {
         }
         self.commit_to(high_watermark.min(end));
         follows
-    }
-
-    /// Truncates the log to `to`, where it diverges from the leader's.
-    pub(crate) fn truncate(&mut self, to: Offset) {
-        let (end, committed) = (self.log.end(), self.offsets.high_watermark);
-        let now_ms = self.runtime.wall_ms();
-        // After a restart the high watermark is unknown, but the metadata still records the unclean
-        // election.
-        let why = if self.began_uncleanly() {
-            "records are lost unless another replica has them (unclean leader election)"
-        } else {
-            "the records were not committed and the new leader does not have them"
-        };
-        let cut = if to < committed {
-            // Readers may have the committed records memory-mapped, so no file may be shortened.
-            self.runtime.mark("replica.lost-committed");
-            log_replica!(
-                error,
-                self,
-                "partition {}: the new leader lacks committed records: those from offset {to} to \
-                 {committed} are lost (unclean leader election)",
-                self.name()
-            );
-            self.log.truncate_keeping_files(to, now_ms)
-        } else {
-            self.log.truncate_to(to, now_ms)
-        };
-        match cut {
-            Ok(new_end) => {
-                self.runtime.mark("replica.truncated");
-                if new_end < end {
-                    let truncated = &self.config.counters.truncated_records;
-                    truncated.add(end.since(new_end));
-                    log_replica!(
-                        warn,
-                        self,
-                        "partition {}: truncated from offset {end} to {new_end}: {why}",
-                        self.name()
-                    );
-                }
-                self.offsets.truncate(self.log.start(), new_end);
-                self.update_last_stable();
-                self.append_sizes.truncate(new_end);
-                self.lost.on_truncation(new_end);
-                self.start_sync();
-                self.notify_subscribers();
-            }
-            Err(error) => self.truncation_failed(&error),
-        }
-    }
-
-    /// Discards the log and restarts it at `start`, because the leader's log starts after the local
-    /// log end. Returns whether that succeeded. Kafka: `truncateFullyAndStartAt`.
-    pub(crate) fn truncate_fully_and_start_at(&mut self, start: Offset) -> bool {
-        let now_ms = self.runtime.wall_ms();
-        match self.log.reset_to(start, now_ms) {
-            Ok(()) => {
-                self.runtime.mark("replica.restarted");
-                let offsets = Offsets::at(start, start);
-                plant!("restart-keeps-watermark" => let offsets = Offsets {
-                    high_watermark: self.offsets.high_watermark,
-                    ..offsets
-                });
-                self.offsets = offsets;
-                self.offsets.check();
-                self.append_sizes.truncate(start);
-                self.start_sync();
-                self.notify_subscribers();
-                true
-            }
-            Err(error) => {
-                self.truncation_failed(&error);
-                false
-            }
-        }
-    }
-
-    pub(crate) fn truncation_failed(&mut self, error: &LogError) {
-        match self.log.failure().cloned() {
-            Some(failure) => self.disk_failed(failure),
-            // Retried after a sync, or once there is space.
-            None => {
-                log_replica!(warn, self, "{}: truncation deferred: {error}", self.name());
-                self.start_sync();
-                self.refetch_after(REFETCH_BACKOFF);
-            }
-        }
     }
 }

@@ -30,10 +30,13 @@ mod data_loss;
 mod delayed_fetch;
 mod delayed_produce;
 mod delete_records;
+mod disk_failure;
 mod error;
 mod follower;
 mod followers;
 mod group_commit;
+mod high_watermark;
+mod isr;
 mod leader;
 mod leader_transfer;
 mod lifecycle;
@@ -63,6 +66,7 @@ mod tests;
 mod tier;
 mod timestamps;
 mod transactions;
+mod truncation;
 mod verification;
 
 pub use append::{Ack, Acks, Appended, AppendedBatches};
@@ -72,6 +76,7 @@ pub use data_loss::DataLoss;
 pub use delayed_fetch::{DelayedFetch, Parked, Woken};
 pub use error::{AckError, OffsetError, ProduceError};
 pub use group_commit::GroupCommit;
+pub use isr::AlterIsrOutcome;
 pub use lifecycle::Status;
 pub use metrics::{
     AppendCounts, FollowerLag, LeaderSample, PartitionCounters, RecordCounts, ReplicaSample,
@@ -83,7 +88,7 @@ pub use partition::{Partition, PartitionConfig};
 pub use read::{EncodedOptions, EpochFence, Fetching, Isolation, Lookup, ReadBudget, Readable};
 pub use reader::{Reader, Watermarks};
 pub use ready_set::{Notified, ReadySet};
-pub use role::{AlterIsrOutcome, Membership};
+pub use role::Membership;
 pub use scrub::UnreportedSegments;
 pub use segment_handle::SegmentHandle;
 pub use tail::TailMemory;

@@ -140,17 +140,6 @@ impl ReplicaState {
         }
     }
 
-    /// Recomputes the last stable offset after the high watermark or the log changed other than by
-    /// an append (KIP-98).
-    pub(crate) fn update_last_stable(&mut self) {
-        let first = self
-            .log
-            .producers_mut()
-            .first_unstable(self.offsets.high_watermark);
-        plant!("open-transaction-is-stable" => let first = None);
-        self.offsets.set_first_unstable(first);
-    }
-
     fn needs_verification(&self, producer: ProducerIdAndEpoch) -> bool {
         let current = self
             .log

@@ -1,0 +1,96 @@
+//! Advances the high watermark, and completes the delayed produces and fetches that wait for it.
+//!
+//! A leader recomputes it after each sync, follower fetch and ISR change, and with
+//! `durability=replicated` after each append. A follower adopts the leader's from fetch responses.
+
+use std::time::Duration;
+
+use highwater_types::{Offset, plant};
+
+use crate::replica_state::ReplicaState;
+use crate::role::Role;
+use crate::{DelayedFetch, Isolation};
+
+impl ReplicaState {
+    /// Advances the high watermark as far as the replicas allow, and completes delayed produces.
+    /// Kafka: `maybeIncrementLeaderHW`.
+    pub(crate) fn advance_high_watermark(&mut self) {
+        let Role::Leading(leader_state) = &self.role else {
+            return;
+        };
+        let (by_sync, min) = (self.config.fsync, self.config.min_in_sync);
+        let now = if leader_state.is_sole_replica() {
+            // The clock matters only where replicas may lag.
+            Duration::ZERO
+        } else {
+            self.runtime.mono()
+        };
+        let own = self.local_offsets();
+        plant!("min-isr-ignored" => let min = 1);
+        let committed = leader_state.committed(own, by_sync, min, (self.config.lag_max, now));
+        plant!("leader-commits-alone" => let committed = Some(own.counted(by_sync)));
+        let markers = &mut self.delayed_produces.markers;
+        if !markers.is_empty()
+            && let Some(synced) = leader_state.committed(own, true, min, (self.config.lag_max, now))
+        {
+            markers.complete_through(synced, &Ok(()));
+        }
+        self.delayed_produces
+            .own_acks
+            .complete_through(own.counted(by_sync), &Ok(()));
+        if let Some(committed) = committed {
+            self.commit_to(committed);
+        }
+    }
+
+    /// Advances the high watermark to `to`, completes delayed produces and wakes delayed fetches.
+    pub(crate) fn commit_to(&mut self, to: Offset) {
+        let before = self.offsets;
+        if !self.offsets.committed(to) {
+            return;
+        }
+        self.update_last_stable();
+        if self.sync.on_commit(to) {
+            self.delayed_fetches.wake();
+        }
+        self.delayed_produces.acks.complete_through(to, &Ok(()));
+        let is_plain =
+            before.last_stable == before.high_watermark && self.offsets.last_stable == to;
+        // Recovered records have no byte counts, so committing them wakes every delayed fetch.
+        let is_recovered = self.append_sizes.is_empty();
+        if let Some(gained) = self.append_sizes.commit_to(to) {
+            plant!("commit-wakes-no-fetch" => let gained = 0);
+            let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
+            let fetches = &self.delayed_fetches;
+            fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);
+            if is_plain {
+                fetches.at(Isolation::ReadCommitted).for_each(add_bytes);
+            }
+        } else if is_recovered {
+            self.delayed_fetches.wake();
+        }
+        if !is_plain && self.offsets.last_stable > before.last_stable {
+            // The number of bytes that became stable is unknown.
+            let fetches = self.delayed_fetches.at(Isolation::ReadCommitted);
+            fetches.for_each(DelayedFetch::wake);
+        }
+        self.notify_subscribers();
+    }
+
+    /// Recomputes the last stable offset after the high watermark or the log changed other than by
+    /// an append (KIP-98).
+    pub(crate) fn update_last_stable(&mut self) {
+        let first = self
+            .log
+            .producers_mut()
+            .first_unstable(self.offsets.high_watermark);
+        plant!("open-transaction-is-stable" => let first = None);
+        self.offsets.set_first_unstable(first);
+    }
+
+    /// Whether the high watermark is still below the start of this leader's epoch, so that a
+    /// previous leader may have committed more (KIP-207).
+    pub(crate) fn may_lack_commits(&self) -> bool {
+        matches!(&self.role, Role::Leading(leader) if !leader.is_sole_replica() && self.offsets.high_watermark < leader.epoch_start_offset())
+    }
+}
