@@ -94,7 +94,7 @@ impl Partition {
         is_admitted: &mut dyn FnMut(&Log) -> bool,
     ) -> Result<Appended, ProduceError> {
         let mut state = self.lock();
-        state.may_append(acks)?;
+        state.check_may_append(acks)?;
         let is_transferring = state
             .transfer
             .rejects(acks, state.epoch, || self.runtime.mono());
@@ -124,9 +124,9 @@ impl Partition {
             Acks::None => Ack::Done,
 
             Acks::Leader if end_offset <= own => Ack::Done,
-            Acks::Leader => Ack::Wait(state.delayed_produces.own_acks.wait_for(end_offset)),
+            Acks::Leader => Ack::Wait(state.delayed_produces.acks_leader.wait_for(end_offset)),
             Acks::All if end_offset <= state.offsets.high_watermark => Ack::Done,
-            Acks::All => Ack::Wait(state.delayed_produces.acks.wait_for(end_offset)),
+            Acks::All => Ack::Wait(state.delayed_produces.acks_all.wait_for(end_offset)),
         };
         Ok(Appended {
             base_offset: appended.base,
@@ -155,7 +155,7 @@ impl Partition {
         now_ms: i64,
     ) -> Result<AppendedBatches, ProduceError> {
         let mut state = self.lock();
-        state.may_append(Acks::All)?;
+        state.check_may_append(Acks::All)?;
         for batch in &*batches {
             state.check_verified(batch.facts())?;
         }
@@ -179,7 +179,7 @@ impl Partition {
         let ack = if end <= state.offsets.high_watermark {
             Ack::Done
         } else {
-            Ack::Wait(state.delayed_produces.acks.wait_for(end))
+            Ack::Wait(state.delayed_produces.acks_all.wait_for(end))
         };
         Ok(AppendedBatches {
             base_offset: before,
@@ -201,7 +201,7 @@ impl ReplicaState {
             Ok(appended) => appended,
             Err(error) => {
                 if let Some(failure) = self.log.failure().cloned() {
-                    self.disk_failed(failure);
+                    self.on_disk_failure(failure);
                 }
                 return Err(error.into());
             }
@@ -239,8 +239,8 @@ impl ReplicaState {
                 Ok(_) => {
                     // Truncation also removed the current epoch from the log if it had no other
                     // records. Followers look it up, so record it again.
-                    let led = self.log.become_leader(self.epoch);
-                    led.expect("the truncated batches had this epoch");
+                    let recorded = self.log.become_leader(self.epoch);
+                    recorded.expect("the truncated batches had this epoch");
                     self.runtime.mark("partition.append-rolled-back");
                     self.start_sync();
                 }
@@ -253,7 +253,7 @@ impl ReplicaState {
             }
         }
         if let Some(failure) = self.log.failure().cloned() {
-            self.disk_failed(failure);
+            self.on_disk_failure(failure);
         }
     }
 
@@ -273,7 +273,7 @@ impl ReplicaState {
     }
 
     /// Checks that the partition can accept a produce with `acks`.
-    pub(crate) fn may_append(&self, acks: Acks) -> Result<(), ProduceError> {
+    pub(crate) fn check_may_append(&self, acks: Acks) -> Result<(), ProduceError> {
         match self.lifecycle.status() {
             Status::Online => {}
             Status::Offline(why) => return Err(ProduceError::Offline(why.clone())),
@@ -282,27 +282,19 @@ impl ReplicaState {
         if !matches!(self.role, Role::Leading(_)) || !self.lifecycle.is_writable() {
             return Err(ProduceError::NotLeader);
         }
-        let (committed, end) = (self.offsets.high_watermark, self.log.end());
-        match self.isr_shortfall() {
-            // Rejected before the append, so nothing is written (NOT_ENOUGH_REPLICAS).
-            Some((in_sync, min)) if acks == Acks::All => {
-                Err(ProduceError::NotEnoughReplicas { in_sync, min })
-            }
-            // The produce would probably time out: another broker may already be the leader.
-            _ if acks == Acks::All && self.delayed_produces.has_abandoned(committed, end) => {
-                Err(ProduceError::NotLeader)
-            }
-            _ => Ok(()),
+        if acks != Acks::All {
+            return Ok(());
         }
-    }
-
-    /// Returns the ISR size and the required size if the partition is under min ISR.
-    pub(crate) fn isr_shortfall(&self) -> Option<(usize, usize)> {
-        let Role::Leading(leader_state) = &self.role else {
-            return None;
-        };
-        let min = self.config.min_in_sync;
-        let in_sync = || leader_state.isr_state().in_sync.len();
-        leader_state.is_under_min_isr(min).then(|| (in_sync(), min))
+        if let Some(in_sync) = self.isr_size_under_min() {
+            // Rejected before the append, so nothing is written (NOT_ENOUGH_REPLICAS).
+            let min = self.config.min_in_sync;
+            return Err(ProduceError::NotEnoughReplicas { in_sync, min });
+        }
+        let produces = &self.delayed_produces;
+        if produces.has_failed_uncommitted(self.offsets.high_watermark, self.log.end()) {
+            // The produce would probably time out: another broker may already be the leader.
+            return Err(ProduceError::NotLeader);
+        }
+        Ok(())
     }
 }

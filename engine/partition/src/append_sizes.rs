@@ -11,10 +11,17 @@ const ENTRIES_MAX: Knob<usize> = Knob::new("partition.append.sizes", 1_024);
 /// The sizes of the uncommitted appends. Byte counts start when the partition is created.
 #[derive(Debug, Default)]
 pub(crate) struct AppendSizes {
-    /// The end offset of each uncommitted append, with the total bytes appended up to it.
-    entries: VecDeque<(Offset, u64)>,
+    /// The uncommitted appends, oldest first.
+    entries: VecDeque<Entry>,
     appended_bytes: u64,
     committed_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    end: Offset,
+    /// The total bytes appended up to `end`.
+    appended_bytes: u64,
 }
 
 impl AppendSizes {
@@ -24,16 +31,19 @@ impl AppendSizes {
             self.entries.pop_back();
         }
         self.appended_bytes += len;
-        self.entries.push_back((end, self.appended_bytes));
+        self.entries.push_back(Entry {
+            end,
+            appended_bytes: self.appended_bytes,
+        });
     }
 
     /// Commits the appends that end at or below `to`. Returns their size, or `None` if there is
     /// none.
     pub(crate) fn commit_to(&mut self, to: Offset) -> Option<u64> {
         let (before, mut gained) = (self.committed_bytes, None);
-        while let Some((_, bytes)) = self.entries.pop_front_if(|(end, _)| *end <= to) {
-            self.committed_bytes = bytes;
-            gained = Some(bytes.saturating_sub(before));
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.end <= to) {
+            self.committed_bytes = entry.appended_bytes;
+            gained = Some(entry.appended_bytes.saturating_sub(before));
         }
         self.check();
         gained
@@ -46,7 +56,7 @@ impl AppendSizes {
 
     /// Drops the entries above `end` after the log was truncated.
     pub(crate) fn truncate(&mut self, end: Offset) {
-        while self.entries.pop_back_if(|(mark, _)| *mark > end).is_some() {}
+        while self.entries.pop_back_if(|entry| entry.end > end).is_some() {}
     }
 
     #[track_caller]

@@ -40,18 +40,18 @@ pub struct SegmentTotals {
 
 impl Partition {
     /// Returns the dirty ratio in parts per million if a cleaning pass is due. Records from
-    /// `keep_from` on are not cleaned, unless the leader has cleaned them.
-    pub fn cleaning_priority(&self, keep_from: Offset) -> Option<u32> {
+    /// `first_uncleanable` on are not cleaned, unless the leader has cleaned them.
+    pub fn cleaning_priority(&self, first_uncleanable: Offset) -> Option<u32> {
         let state = self.lock();
-        let limits = state.clean_limits(keep_from)?;
+        let limits = state.clean_limits(first_uncleanable)?;
         state.log.cleaning_priority(&limits)
     }
 
     /// Makes a pass over the current sealed segments due, whatever their dirty ratio.
     pub fn request_cleaning(&self) {
         let mut state = self.lock();
-        let sealed = state.log.segments().filter(|it| it.sealed).last();
-        state.cleaning.requested_below = sealed.map_or(Offset::ZERO, |it| it.end);
+        let sealed = state.log.segments().filter(|segment| segment.sealed).last();
+        state.cleaning.requested_below = sealed.map_or(Offset::ZERO, |segment| segment.end);
     }
 
     /// Runs a cleaning pass if one is due, with an offset map of at most `map_bytes_max` bytes. At
@@ -61,13 +61,17 @@ impl Partition {
     /// See [`CleanError`]. A corrupt segment has been queued for repair.
     pub async fn clean(
         &self,
-        keep_from: Offset,
+        first_uncleanable: Offset,
         map_bytes_max: u64,
     ) -> Result<Option<PassReport>, CleanError> {
         let pass = {
             let state = self.lock();
-            let limits = state.clean_limits(keep_from);
-            limits.and_then(|it| state.log.plan_cleaning(&self.runtime, &it, map_bytes_max))
+            let limits = state.clean_limits(first_uncleanable);
+            limits.and_then(|limits| {
+                state
+                    .log
+                    .plan_cleaning(&self.runtime, &limits, map_bytes_max)
+            })
         };
         let Some(pass) = pass else { return Ok(None) };
         let result = self.run_pass(pass).await;
@@ -81,7 +85,7 @@ impl Partition {
         let pass = Arc::new(self.map_keys(pass).await?);
         // A merged file may not fit where those of its segments do, one after the other.
         let split = |group: Vec<SegmentId>| {
-            let fits = self.admits_pass(group.iter().map(|it| it.len).sum());
+            let fits = self.has_space_for_rewrite(group.iter().map(|segment| segment.len).sum());
             let parts = group.chunks(if fits { group.len() } else { 1 });
             Vec::from_iter(parts.map(<[SegmentId]>::to_vec))
         };
@@ -105,7 +109,7 @@ impl Partition {
             report.after.len += len;
             self.await_packed(group[group.len() - 1].end).await;
         }
-        self.await_log(|state| {
+        self.sync_until(|state| {
             // The cache holds aborted batches, which are not listed as such below `clean`.
             state.tail.trim(pass.dirty().end);
             state.log.finish_cleaning(&pass, &report.stats)
@@ -127,7 +131,7 @@ impl Partition {
             let mut input = self.lock().log.open_input(&pass, id)?;
             let mut is_done = false;
             while !is_done {
-                self.lock().check_writable()?;
+                self.lock().check_may_rewrite()?;
                 let step = move || (pass.map_step(&mut input), pass, input);
                 let result;
                 (result, pass, input) = self.runtime.compute(step).await;
@@ -153,12 +157,12 @@ impl Partition {
                 return Ok((probe.stats, only.len));
             }
         }
-        if !self.admits_pass(group.iter().map(|it| it.len).sum()) {
+        if !self.has_space_for_rewrite(group.iter().map(|segment| segment.len).sum()) {
             let mut measured = GroupRewrite::measuring();
             for id in group {
                 measured = self.rewrite(pass, *id, measured).await?;
             }
-            if !self.admits_pass(measured.measured_len()) {
+            if !self.has_space_for_rewrite(measured.measured_len()) {
                 self.runtime.mark("cleaner.lacks-space");
                 return Err(self.lock().no_space());
             }
@@ -166,7 +170,7 @@ impl Partition {
         let writer = {
             // Under the lock, because the directory of a deleted partition may get a new owner.
             let state = self.lock();
-            state.check_writable()?;
+            state.check_may_rewrite()?;
             state.log.cleaner_output(group)?
         };
         let mut output = GroupRewrite::new(Some(writer));
@@ -195,7 +199,7 @@ impl Partition {
     }
 
     /// Whether packing or compaction may write `len` more bytes.
-    pub(crate) fn admits_pass(&self, len: u64) -> bool {
+    pub(crate) fn has_space_for_rewrite(&self, len: u64) -> bool {
         self.runtime
             .disk()
             .volume()
@@ -211,7 +215,7 @@ impl Partition {
     ) -> Result<GroupRewrite, CleanError> {
         let mut input = self.lock().log.open_input(pass, id)?;
         loop {
-            self.lock().check_writable()?;
+            self.lock().check_may_rewrite()?;
             let pass = Arc::clone(pass);
             let step = move || (pass.rewrite_step(&mut input, &mut output), input, output);
             let result;
@@ -233,7 +237,7 @@ impl Partition {
         mut prepare: impl FnMut(&mut ReplicaState) -> Result<bool, CleanError>,
     ) -> Result<(), CleanError> {
         let mut new = Some(new);
-        self.await_log(|state| {
+        self.sync_until(|state| {
             let is_prepared = prepare(state)?;
             let Some(new) = new.take_if(|new| is_prepared && state.log.may_swap(new)) else {
                 return Ok(false);
@@ -241,7 +245,7 @@ impl Partition {
             state.tail.trim(new.offsets().end);
             let swapped = state.log.swap_segment(new, reason);
             match state.log.failure().cloned() {
-                Some(failure) => state.disk_failed(failure),
+                Some(failure) => state.on_disk_failure(failure),
                 None => state.start_sync(),
             }
             swapped.map(|()| true)
@@ -251,9 +255,9 @@ impl Partition {
 }
 
 impl ReplicaState {
-    fn clean_limits(&self, keep_from: Offset) -> Option<CleanLimits> {
+    fn clean_limits(&self, first_uncleanable: Offset) -> Option<CleanLimits> {
         self.log.config().compaction?;
-        self.check_writable().ok()?;
+        self.check_may_rewrite().ok()?;
         if self.log.producers().missing_from().is_some() {
             // A pass would remove the sequence numbers of the missing producers.
             return None;
@@ -261,9 +265,9 @@ impl ReplicaState {
         let committed = self.offsets.high_watermark;
         let stable = self.offsets.last_stable;
         let stable = match self.role {
-            Role::Leading(_) => stable.min(keep_from),
+            Role::Leading(_) => stable.min(first_uncleanable),
             // Only the leader knows the limit, so a follower goes no further than the others.
-            Role::Following(_) => stable.min(keep_from.max(self.cleaning.replicas.highest)),
+            Role::Following(_) => stable.min(first_uncleanable.max(self.cleaning.replicas.highest)),
             Role::Idle | Role::Resigned { .. } => return None,
         };
         let mut replicas = self.clean_offsets();
@@ -282,14 +286,14 @@ impl ReplicaState {
     }
 
     /// Checks that the partition is neither offline, deleted nor closed.
-    pub(crate) fn check_online(&self) -> Result<(), CleanError> {
+    pub(crate) fn check_writable(&self) -> Result<(), CleanError> {
         let is_writable = self.lifecycle.is_writable();
         is_writable.then_some(()).ok_or(CleanError::Changed)
     }
 
     /// Checks that a pass may go on. The last free space of the disk is reserved for metadata.
-    pub(crate) fn check_writable(&self) -> Result<(), CleanError> {
-        self.check_online()?;
+    pub(crate) fn check_may_rewrite(&self) -> Result<(), CleanError> {
+        self.check_writable()?;
         if self.config.packer.is_stopped.load(Ordering::Relaxed) {
             Err(self.no_space())
         } else {

@@ -93,7 +93,7 @@ impl Partition {
 
     /// Runs sync jobs until `step`, which is called under the lock, returns true. Unlike
     /// [`Partition::sync_now`], this ends while appends continue.
-    pub(crate) async fn await_log(
+    pub(crate) async fn sync_until(
         &self,
         mut step: impl FnMut(&mut ReplicaState) -> Result<bool, CleanError>,
     ) -> Result<(), CleanError> {
@@ -104,7 +104,7 @@ impl Partition {
         while self.runtime.mono() < deadline {
             {
                 let mut state = self.lock();
-                state.check_online()?;
+                state.check_writable()?;
                 if step(&mut state)? {
                     return Ok(());
                 }
@@ -206,7 +206,9 @@ impl ReplicaState {
     /// log are covered by the check of its last epoch.
     pub(crate) fn diverged_basis(&self, position: &ReplicaPosition) -> Option<EpochEnd> {
         let basis = position.compaction.basis?;
-        if basis.end_offset <= position.end.max(self.log.start()) || self.unclean <= basis.epoch {
+        if basis.end_offset <= position.end.max(self.log.start())
+            || self.unclean_epoch <= basis.epoch
+        {
             return None;
         }
         let ours = self.log.end_offset_for(basis.epoch)?;

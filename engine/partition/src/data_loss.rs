@@ -66,7 +66,7 @@ impl ReplicaState {
     /// If no segment covers the lost records, the head of the log is gone: see
     /// [`ReplicaState::refetch_lost_head`].
     pub(crate) fn repair_lost_range(&mut self) {
-        let Some(hole) = self.lost.first() else {
+        let Some(first_lost) = self.lost.first() else {
             return;
         };
         if matches!(self.role, Role::Leading(_)) {
@@ -74,26 +74,26 @@ impl ReplicaState {
             self.lost = LostRanges::default();
             self.log.accept_head_loss();
             let start = self.log.start();
-            if hole < start && self.has_other_replicas() {
+            if first_lost < start && self.has_other_replicas() {
                 self.runtime.mark("partition.leads-without-head");
                 log_replica!(
                     error,
                     self,
                     "partition {}: became leader although the disk lost its oldest segments: the \
-                     records from offset {hole} to {start} are lost, and the other replicas delete \
+                     records from offset {first_lost} to {start} are lost, and the other replicas delete \
                      them too",
                     self.name()
                 );
             }
         }
-        self.suspect_offset(hole);
+        self.suspect_offset(first_lost);
     }
 
     /// Handles a lost head of the log, given the leader's `log_start`. If the leader still has the
     /// lost records, truncates the whole log so that it is refetched, and returns `true`. Otherwise
     /// the follower is missing nothing there that the leader has.
     pub(crate) fn refetch_lost_head(&mut self, log_start: Offset) -> bool {
-        let Some(hole) = self.lost.head(self.log.start()) else {
+        let Some(first_lost) = self.lost.head(self.log.start()) else {
             return false;
         };
         if log_start >= self.log.start() {
@@ -104,13 +104,13 @@ impl ReplicaState {
             self.notify_subscribers();
             return false;
         }
-        let had = self.log.end();
+        let old_end = self.log.end();
         match self
             .log
-            .truncate_keeping_files(hole, self.runtime.wall_ms())
+            .truncate_keeping_files(first_lost, self.runtime.wall_ms())
         {
             Ok(end) => {
-                self.lost.on_discard(had);
+                self.lost.on_discard(old_end);
                 self.runtime.mark("replica.refetches-lost-range");
                 log_replica!(
                     warn,
@@ -124,7 +124,7 @@ impl ReplicaState {
                 self.start_sync();
                 self.notify_subscribers();
             }
-            Err(error) => self.truncation_failed(&error),
+            Err(error) => self.on_truncation_error(&error),
         }
         true
     }

@@ -124,19 +124,31 @@ impl Drop for Parked {
 #[derive(Debug, Default)]
 pub(crate) struct DelayedFetches {
     next_id: u64,
-    parked: Vec<(u64, Isolation, Arc<DelayedFetch>)>,
+    parked: Vec<Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    id: u64,
+    isolation: Isolation,
+    fetch: Arc<DelayedFetch>,
 }
 
 impl DelayedFetches {
     pub(crate) fn park(&mut self, waiter: &Arc<DelayedFetch>, isolation: Isolation) -> u64 {
         let id = self.next_id;
         self.next_id += 1;
-        self.parked.push((id, isolation, Arc::clone(waiter)));
+        let fetch = Arc::clone(waiter);
+        self.parked.push(Entry {
+            id,
+            isolation,
+            fetch,
+        });
         id
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
-        if let Some(at) = self.parked.iter().position(|(parked, ..)| *parked == id) {
+        if let Some(at) = self.parked.iter().position(|entry| entry.id == id) {
             self.parked.swap_remove(at);
         }
         if self.parked.is_empty() {
@@ -153,11 +165,11 @@ impl DelayedFetches {
         let parked = self
             .parked
             .iter()
-            .filter(move |(_, of, _)| *of == isolation);
-        parked.map(|(.., waiter)| &**waiter)
+            .filter(move |entry| entry.isolation == isolation);
+        parked.map(|entry| &*entry.fetch)
     }
 
     pub(crate) fn wake(&self) {
-        self.parked.iter().for_each(|(.., waiter)| waiter.wake());
+        self.parked.iter().for_each(|entry| entry.fetch.wake());
     }
 }

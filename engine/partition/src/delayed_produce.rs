@@ -16,7 +16,8 @@ type Outcome = Result<(), AckError>;
 impl Partition {
     /// Returns the error for waiting acks=all batches if the partition is under min ISR.
     pub fn min_isr_error(&self) -> Option<AckError> {
-        let (in_sync, min) = self.lock().isr_shortfall()?;
+        let state = self.lock();
+        let (in_sync, min) = (state.isr_size_under_min()?, state.config.min_in_sync);
         Some(AckError::NotEnoughReplicas { in_sync, min })
     }
 
@@ -39,25 +40,25 @@ impl Partition {
 #[derive(Default)]
 pub(crate) struct DelayedProduces {
     /// acks=all: completed by the high watermark.
-    pub(crate) acks: AckQueue,
+    pub(crate) acks_all: AckQueue,
     /// acks=1: completed by the local log.
-    pub(crate) own_acks: AckQueue,
+    pub(crate) acks_leader: AckQueue,
     /// Transaction markers: completed once the ISR has fsynced them.
     pub(crate) markers: AckQueue,
     /// The log end offset at the last call of [`DelayedProduces::fail_isolated`].
     end_at_last_fail: Offset,
-    /// That method has failed the acks=all batches below this offset.
-    abandoned_below: Offset,
+    /// [`DelayedProduces::fail_isolated`] has failed the acks=all batches below this offset.
+    failed_below: Offset,
 }
 
 impl DelayedProduces {
     pub(crate) fn len(&self) -> usize {
-        self.acks.0.len() + self.own_acks.0.len() + self.markers.0.len()
+        self.acks_all.0.len() + self.acks_leader.0.len() + self.markers.0.len()
     }
 
     /// Fails every delayed produce with `error`. The batches stay in the log.
     pub(crate) fn fail_all(&mut self, error: &AckError) {
-        for queue in [&mut self.acks, &mut self.own_acks, &mut self.markers] {
+        for queue in [&mut self.acks_all, &mut self.acks_leader, &mut self.markers] {
             queue.complete_through(Offset::MAX, &Err(error.clone()));
         }
     }
@@ -68,25 +69,31 @@ impl DelayedProduces {
         let previous_end = std::mem::replace(&mut self.end_at_last_fail, log_end);
         let outcome = Err(AckError::Isolated);
         self.markers.complete_through(previous_end, &outcome);
-        let failed = self.acks.complete_through(previous_end, &outcome);
-        self.abandoned_below = self.abandoned_below.max(failed.unwrap_or_default());
+        let failed = self.acks_all.complete_through(previous_end, &outcome);
+        self.failed_below = self.failed_below.max(failed.unwrap_or_default());
         failed.is_some()
     }
 
     /// Whether a batch that [`DelayedProduces::fail_isolated`] has failed is still uncommitted.
-    pub(crate) fn has_abandoned(&self, high_watermark: Offset, log_end: Offset) -> bool {
-        high_watermark < self.abandoned_below.min(log_end)
+    pub(crate) fn has_failed_uncommitted(&self, high_watermark: Offset, log_end: Offset) -> bool {
+        high_watermark < self.failed_below.min(log_end)
     }
 
     /// Forgets the failed batches, in a new leader epoch.
-    pub(crate) fn forget_abandoned(&mut self) {
-        self.abandoned_below = Offset::ZERO;
+    pub(crate) fn forget_failed(&mut self) {
+        self.failed_below = Offset::ZERO;
     }
 }
 
 /// Waiting batches, sorted by their end offset.
 #[derive(Default)]
-pub(crate) struct AckQueue(VecDeque<(Offset, oneshot::Sender<Outcome>)>);
+pub(crate) struct AckQueue(VecDeque<DelayedProduce>);
+
+struct DelayedProduce {
+    /// The end offset of the batch.
+    end: Offset,
+    ack: oneshot::Sender<Outcome>,
+}
 
 impl AckQueue {
     pub(crate) fn is_empty(&self) -> bool {
@@ -95,10 +102,10 @@ impl AckQueue {
 
     /// Adds a batch that ends at `end`, and returns the channel on which its outcome arrives.
     pub(crate) fn wait_for(&mut self, end: Offset) -> oneshot::Receiver<Outcome> {
-        let (sender, receiver) = oneshot::channel();
+        let (ack, receiver) = oneshot::channel();
         // Appends arrive in offset order; only a duplicate can end before the last entry.
-        let at = self.0.partition_point(|(other, _)| *other <= end);
-        self.0.insert(at, (end, sender));
+        let at = self.0.partition_point(|produce| produce.end <= end);
+        self.0.insert(at, DelayedProduce { end, ack });
         receiver
     }
 
@@ -110,10 +117,10 @@ impl AckQueue {
         outcome: &Outcome,
     ) -> Option<Offset> {
         let mut last = None;
-        while let Some((end, ack)) = self.0.pop_front_if(|(end, _)| *end <= reached) {
+        while let Some(produce) = self.0.pop_front_if(|produce| produce.end <= reached) {
             // The receiver is gone if the producer disconnected.
-            let _ = ack.send(outcome.clone());
-            last = Some(end);
+            let _ = produce.ack.send(outcome.clone());
+            last = Some(produce.end);
         }
         last
     }
@@ -126,11 +133,11 @@ mod tests {
     #[test]
     fn an_isolated_leader_fails_a_batch_at_the_second_call_and_remembers_it_until_committed() {
         let mut produces = DelayedProduces::default();
-        let _ack = produces.acks.wait_for(Offset(4));
+        let _ack = produces.acks_all.wait_for(Offset(4));
         assert!(!produces.fail_isolated(Offset(4)));
         assert!(produces.fail_isolated(Offset(4)));
-        assert!(produces.has_abandoned(Offset(3), Offset(4)));
-        assert!(!produces.has_abandoned(Offset(4), Offset(4)));
+        assert!(produces.has_failed_uncommitted(Offset(3), Offset(4)));
+        assert!(!produces.has_failed_uncommitted(Offset(4), Offset(4)));
     }
 
     #[test]

@@ -42,8 +42,8 @@ impl Partition {
             }
             let offsets = state.offsets;
             let to = to.unwrap_or(offsets.high_watermark);
-            let is_unproven = state.sync.blocks_reads() || state.may_lack_commits();
-            if to > offsets.high_watermark && to <= offsets.end && is_unproven {
+            let may_be_committed = state.sync.blocks_reads() || state.is_high_watermark_stale();
+            if to > offsets.high_watermark && to <= offsets.end && may_be_committed {
                 // The records may have been acknowledged before a restart, or by an earlier leader.
                 return Err(OffsetError::HighWatermarkUnknown(offsets));
             }
@@ -108,18 +108,18 @@ impl Partition {
         self.subscribe(&ready_set);
         let deadline = self.runtime.mono() + limit;
         loop {
-            let (lowest, is_short) = {
+            let (lowest, is_under_min_isr) = {
                 let state = self.lock();
                 let lowest = state.low_watermark();
                 (
                     lowest.ok_or(OffsetError::NotLeader)?,
-                    state.is_under_min_isr(),
+                    state.isr_size_under_min().is_some(),
                 )
             };
             // Below min ISR, a replica outside the ISR that has not applied the deletion may become
             // the next leader.
             plant!("deletes-on-leader-only" => return Ok(lowest));
-            if lowest >= to && !is_short {
+            if lowest >= to && !is_under_min_isr {
                 return Ok(lowest);
             }
             let left = deadline.saturating_sub(self.runtime.mono());
@@ -133,12 +133,6 @@ impl Partition {
 }
 
 impl ReplicaState {
-    /// Whether the ISR is smaller than acks=all requires.
-    fn is_under_min_isr(&self) -> bool {
-        let min = self.config.min_in_sync;
-        matches!(&self.role, Role::Leading(leader_state) if leader_state.is_under_min_isr(min))
-    }
-
     /// The smallest log start offset in the maximal ISR; `None` if this broker is not the leader.
     fn low_watermark(&self) -> Option<Offset> {
         // A log start offset that is not durable may move back after a crash.

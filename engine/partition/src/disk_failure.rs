@@ -70,7 +70,7 @@ impl Partition {
                 if state.sync.is_running() {
                     continue;
                 }
-                // Keeps sync jobs, other recoveries and the removal of the directory away.
+                // Excludes sync jobs, other recoveries and the removal of the directory.
                 state.sync.begin_flush(self.runtime.mono());
                 state.config.group_commit.clone()
             };
@@ -97,8 +97,8 @@ impl Partition {
                     state.lifecycle.set_online();
                     state.accept_producer_loss();
                     state.update_last_stable();
-                    if let Role::Resigned { ask_at, .. } = &mut state.role {
-                        *ask_at = Duration::ZERO;
+                    if let Role::Resigned { send_at, .. } = &mut state.role {
+                        *send_at = Duration::ZERO;
                     }
                     // A sync that completed while the partition was offline did not advance the
                     // high watermark, and there may be no further sync.
@@ -117,14 +117,14 @@ impl Partition {
 }
 
 impl ReplicaState {
-    pub(crate) fn sync_failed(&mut self, failure: DiskError) {
+    pub(crate) fn on_sync_failure(&mut self, failure: DiskError) {
         self.log.fail(failure.clone());
-        self.disk_failed(failure);
+        self.on_disk_failure(failure);
     }
 
     /// Takes the partition offline after a failed write or sync, fails its delayed requests and
     /// starts recovery from disk. The failed operation is never retried on the same file.
-    pub(crate) fn disk_failed(&mut self, failure: DiskError) {
+    pub(crate) fn on_disk_failure(&mut self, failure: DiskError) {
         let why = failure.to_string();
         // Do this first: the next incarnation must not trust the page cache.
         self.config.page_cache.sync_failed(self.runtime.disk());
@@ -196,7 +196,7 @@ impl ReplicaState {
         if report.no_space {
             return Err(ReopenError::NoSpace);
         }
-        let (start, end, had) = (log.start(), log.end(), self.log.end());
+        let (start, end, old_end) = (log.start(), log.end(), self.log.end());
         log.set_journal(self.config.journal());
         log.inherit_from(&self.log);
         self.log = log;
@@ -217,7 +217,7 @@ impl ReplicaState {
         if !matches!(&self.role, Role::Leading(leader_state) if leader_state.is_sole_replica()) {
             // Other replicas have whatever this one lost. Adopt the recovered offsets and refetch
             // the rest.
-            self.lost.refetch_to(had);
+            self.lost.refetch_to(old_end);
             self.offsets.truncate(start, end);
             self.append_sizes.truncate(end);
             return Ok(());
@@ -233,8 +233,8 @@ impl ReplicaState {
             self.sync.block_reads_until(None);
         } else {
             self.offsets.end = end;
-            let is_unproven = self.sync.blocks_reads() && committed < end;
-            self.sync.block_reads_until(is_unproven.then_some(end));
+            let may_be_committed = self.sync.blocks_reads() && committed < end;
+            self.sync.block_reads_until(may_be_committed.then_some(end));
         }
         self.offsets.check();
         Ok(())

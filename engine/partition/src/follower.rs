@@ -31,29 +31,29 @@ impl Partition {
         if state.log.has_unsynced_producers() || state.log.has_unsynced_truncation() {
             return None;
         }
-        let reached = state.local_offsets();
-        plant!("unsynced-reported-as-synced" => let reached = highwater_replication::ReplicaOffsets {
-            synced: reached.end,
-            ..reached
+        let local = state.local_offsets();
+        plant!("unsynced-reported-as-synced" => let local = highwater_replication::ReplicaOffsets {
+            synced: local.end,
+            ..local
         });
         // If the disk lost the head of this log, the position requests the leader's log start
         // offset; see [`ReplicaPosition::requests_log_start`].
-        let asks_start = state.lost.head(reached.start).is_some();
+        let requests_log_start = state.lost.head(local.start).is_some();
         Some(ReplicaPosition {
             topic: state.key.topic,
             partition: self.name().partition,
             leader_epoch: state.epoch,
-            end: reached.end,
-            synced: reached.synced,
+            end: local.end,
+            synced: local.synced,
             last_epoch: state.log.epochs().newest(),
             segment_start: state.log.local().active_segment().start,
             next_segment: state.log.local().next_segment(),
-            high_watermark: if asks_start {
+            high_watermark: if requests_log_start {
                 Offset::ZERO
             } else {
                 state.offsets.high_watermark
             },
-            log_start: if asks_start {
+            log_start: if requests_log_start {
                 state.log.start()
             } else {
                 // Report a deletion only once it is durable.
@@ -68,18 +68,18 @@ impl Partition {
 
     /// Applies a fetch response from the leader of `epoch`. Ignores responses from another epoch,
     /// and records that do not start at the local log end offset (KAFKA-18991).
-    pub fn apply_fetch_result(&self, epoch: LeaderEpoch, update: FetchResult) {
+    pub fn apply_fetch_result(&self, epoch: LeaderEpoch, result: FetchResult) {
         let mut state = self.lock();
         let is_current = state.epoch == epoch;
         plant!("stale-fetch-accepted" => let is_current = true);
-        let follows = matches!(state.role, Role::Following(Some(_))) && is_current;
-        if !follows || !state.lifecycle.is_writable() {
+        let is_following = matches!(state.role, Role::Following(Some(_))) && is_current;
+        if !is_following || !state.lifecycle.is_writable() {
             if state.epoch > epoch {
                 self.runtime.mark("replica.stale-response");
             }
             return;
         }
-        match update {
+        match result {
             FetchResult::Records {
                 from,
                 segment,
@@ -99,8 +99,8 @@ impl Partition {
                 state.append_as_follower(segment, &bytes);
                 let end = state.log.end();
                 state.lost.on_fetch(end, bytes.is_empty());
-                let follows = state.adopt_leader_offsets(high_watermark, log_start);
-                if state.log.end() > from || follows && bytes.is_empty() {
+                let is_start_adopted = state.adopt_leader_offsets(high_watermark, log_start);
+                if state.log.end() > from || (is_start_adopted && bytes.is_empty()) {
                     // The leader drops a follower's position when it responds, and may have more
                     // records. Have the fetcher send the position again.
                     state.notify_subscribers();
@@ -118,12 +118,12 @@ impl Partition {
                 start,
                 restart_epoch,
             } => state.restart_log(start, restart_epoch),
-            // Wait for a metadata update, or for the leader's disk to recover.
+            // Wait for a metadata result, or for the leader's disk to recover.
             FetchResult::NotLeader | FetchResult::Unavailable => {}
         }
     }
 
-    /// Notifies subscribers after at most `pause`, so that the fetcher sends the position again.
+    /// Makes the replica fetcher send the position again after at most `pause`.
     pub fn refetch_after(&self, pause: Duration) {
         self.lock().refetch_after(pause);
     }
@@ -158,7 +158,7 @@ impl ReplicaState {
             // The log accepts records again after a sync, whose completion notifies the fetcher.
             Err(ReplicaError::Unsynced) => self.start_sync(),
             Err(error) => match self.log.failure().cloned() {
-                Some(failure) => self.disk_failed(failure),
+                Some(failure) => self.on_disk_failure(failure),
                 None => {
                     // The records were corrupted in transit or on the leader. Refetch them.
                     self.runtime.mark("replica.batch-rejected");
@@ -174,7 +174,7 @@ impl ReplicaState {
         }
     }
 
-    /// See [`Self::refetch_after`]. Calls share one timer: a position may be sent twice, so a timer
+    /// See [`Partition::refetch_after`]. Calls share one timer: a position may be sent twice, so a timer
     /// for each failed fetch would multiply the fetches.
     pub(crate) fn refetch_after(&mut self, pause: Duration) {
         let at = self.runtime.mono() + pause;
@@ -197,7 +197,8 @@ impl ReplicaState {
     /// Returns whether the log start offset was adopted and is durable. If not, subscribers are
     /// notified once it is, or when a retry is due.
     fn adopt_leader_offsets(&mut self, high_watermark: Offset, log_start: Offset) -> bool {
-        let (end, mut follows) = (self.log.end(), true);
+        let end = self.log.end();
+        let mut is_adopted = true;
         if log_start > self.log.start() && log_start <= end {
             match self.log.follow_start(log_start) {
                 Ok(start) => {
@@ -205,7 +206,7 @@ impl ReplicaState {
                     self.start_sync();
                 }
                 Err(error) => {
-                    follows = false;
+                    is_adopted = false;
                     log_replica!(
                         warn,
                         self,
@@ -216,8 +217,8 @@ impl ReplicaState {
                 }
             }
         }
-        if follows && self.log.durable_start() < log_start {
-            follows = false;
+        if is_adopted && self.log.durable_start() < log_start {
+            is_adopted = false;
             if self.log.lacks_space_for_start() {
                 self.log.publish_start();
                 self.refetch_after(REFETCH_BACKOFF);
@@ -225,7 +226,7 @@ impl ReplicaState {
                 self.start_sync();
             }
         }
-        self.commit_to(high_watermark.min(end));
-        follows
+        self.set_high_watermark(high_watermark.min(end));
+        is_adopted
     }
 }

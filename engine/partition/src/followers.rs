@@ -15,10 +15,16 @@ pub(crate) struct Followers {
     starts: BTreeMap<BrokerId, Offset>,
     /// When this broker last became leader or advanced the log start offset.
     start_advanced_at: Duration,
-    /// Per follower, the offset being prefetched from disk and when the read began. The time is
-    /// `None` once the records are in the page cache.
-    prefetches: BTreeMap<BrokerId, (Offset, Option<Duration>)>,
+    /// The latest read from disk for each follower.
+    prefetches: BTreeMap<BrokerId, Prefetch>,
     redirects: Redirects,
+}
+
+#[derive(Debug)]
+struct Prefetch {
+    from: Offset,
+    /// When the read began; `None` once the records are in the page cache.
+    began: Option<Duration>,
 }
 
 impl Followers {
@@ -54,18 +60,23 @@ impl Followers {
     }
 
     pub(crate) fn begin_prefetch(&mut self, broker: BrokerId, from: Offset, now: Duration) {
-        self.prefetches.insert(broker, (from, Some(now)));
+        let began = Some(now);
+        self.prefetches.insert(broker, Prefetch { from, began });
     }
 
     pub(crate) fn finish_prefetch(&mut self, broker: BrokerId, from: Offset) {
-        self.prefetches.insert(broker, (from, None));
+        self.prefetches
+            .insert(broker, Prefetch { from, began: None });
     }
 
     /// Returns whether the prefetch for `broker` at `from` has finished; `None` if there is none.
     /// A finished one is valid for one read only, because the pages may be evicted again.
     pub(crate) fn poll_prefetch(&mut self, broker: BrokerId, from: Offset) -> Option<bool> {
-        let (_, began) = self.prefetches.get(&broker).filter(|it| it.0 == from)?;
-        let is_finished = began.is_none();
+        let prefetch = self.prefetches.get(&broker);
+        let is_finished = prefetch
+            .filter(|prefetch| prefetch.from == from)?
+            .began
+            .is_none();
         if is_finished {
             self.prefetches.remove(&broker);
         }
@@ -74,7 +85,8 @@ impl Followers {
 
     /// When the oldest prefetch in progress began.
     pub(crate) fn oldest_prefetch(&self) -> Option<Duration> {
-        self.prefetches.values().filter_map(|it| it.1).min()
+        let prefetches = self.prefetches.values();
+        prefetches.filter_map(|prefetch| prefetch.began).min()
     }
 
     pub(crate) fn redirects(&mut self) -> &mut Redirects {

@@ -95,12 +95,12 @@ impl GroupCommit {
         loop {
             let mut commit = self.journal.begin_commit().await;
             std::mem::swap(&mut queue, &mut self.state.lock().queue);
-            for partition in queue.drain(..).filter_map(|it| it.upgrade()) {
-                added.extend(add(&partition, &mut commit).map(|done| (partition, done)));
+            for partition in queue.drain(..).filter_map(|queued| queued.upgrade()) {
+                added.extend(add_to_commit(&partition, &mut commit).map(|done| (partition, done)));
             }
             let is_durable = commit.write().await.is_ok();
             for (partition, done) in added.drain(..) {
-                finish(&partition, done, is_durable);
+                finish_commit(&partition, done, is_durable);
             }
             self.reclaim();
             // A commit that wrote nothing has not let any other task run.
@@ -122,7 +122,7 @@ impl GroupCommit {
                 .get(&dir)
                 .and_then(Weak::upgrade);
             if let Some(partition) = partition {
-                flush(&partition).await;
+                fsync_journaled(&partition).await;
             }
         }
         self.state.lock().reclaim_tasks -= 1;
@@ -136,32 +136,33 @@ impl fmt::Debug for GroupCommit {
 }
 
 /// Adds the unsynced records of `partition` to `commit`, or else starts a sync job for them.
-fn add(partition: &Arc<Partition>, commit: &mut Commit) -> Option<SyncDone> {
+fn add_to_commit(partition: &Arc<Partition>, commit: &mut Commit) -> Option<SyncDone> {
     let state = &mut *partition.lock();
     let is_online = state.lifecycle.is_online();
     let done = is_online.then(|| state.log.begin_commit(commit)).flatten();
     if done.is_none() {
         state.sync.end_job(partition.runtime.mono());
-        state.continue_sync();
+        state.begin_next_sync();
     }
     done
 }
 
-fn finish(partition: &Arc<Partition>, done: SyncDone, is_durable: bool) {
+/// Advances the high watermark of `partition` after a commit, and begins its next sync.
+fn finish_commit(partition: &Arc<Partition>, done: SyncDone, is_durable: bool) {
     let state = &mut *partition.lock();
     let duration = state.sync.end_job(partition.runtime.mono());
     state.config.counters.fsyncs.observe(duration);
     state.log.finish_commit(done, is_durable);
     state.on_synced();
-    state.continue_sync();
+    state.begin_next_sync();
 }
 
 /// Fsyncs the journaled records of `partition`, while its commits continue if possible.
-async fn flush(partition: &Arc<Partition>) {
+async fn fsync_journaled(partition: &Arc<Partition>) {
     let job = {
         let state = &mut *partition.lock();
         if !state.lifecycle.is_online() {
-            // Recovery or deletion ends its entries.
+            // Recovery or deletion releases its journal entries.
             return;
         }
         let Some(job) = state.log.begin_flush(state.sync.is_flushing()) else {
@@ -177,9 +178,9 @@ async fn flush(partition: &Arc<Partition>) {
     match result {
         _ if state.lifecycle.is_deleted() => {}
         Ok(done) => state.log.finish_flush(done),
-        Err(failure) => state.sync_failed(failure),
+        Err(failure) => state.on_sync_failure(failure),
     }
     if state.sync.end_flush() {
-        state.continue_sync();
+        state.begin_next_sync();
     }
 }

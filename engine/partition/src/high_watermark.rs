@@ -18,7 +18,7 @@ impl ReplicaState {
         let Role::Leading(leader_state) = &self.role else {
             return;
         };
-        let (by_sync, min) = (self.config.fsync, self.config.min_in_sync);
+        let (fsync, min) = (self.config.fsync, self.config.min_in_sync);
         let now = if leader_state.is_sole_replica() {
             // The clock matters only where replicas may lag.
             Duration::ZERO
@@ -27,8 +27,8 @@ impl ReplicaState {
         };
         let own = self.local_offsets();
         plant!("min-isr-ignored" => let min = 1);
-        let committed = leader_state.committed(own, by_sync, min, (self.config.lag_max, now));
-        plant!("leader-commits-alone" => let committed = Some(own.counted(by_sync)));
+        let committed = leader_state.committed(own, fsync, min, (self.config.lag_max, now));
+        plant!("leader-commits-alone" => let committed = Some(own.counted(fsync)));
         let markers = &mut self.delayed_produces.markers;
         if !markers.is_empty()
             && let Some(synced) = leader_state.committed(own, true, min, (self.config.lag_max, now))
@@ -36,15 +36,15 @@ impl ReplicaState {
             markers.complete_through(synced, &Ok(()));
         }
         self.delayed_produces
-            .own_acks
-            .complete_through(own.counted(by_sync), &Ok(()));
+            .acks_leader
+            .complete_through(own.counted(fsync), &Ok(()));
         if let Some(committed) = committed {
-            self.commit_to(committed);
+            self.set_high_watermark(committed);
         }
     }
 
     /// Advances the high watermark to `to`, completes delayed produces and wakes delayed fetches.
-    pub(crate) fn commit_to(&mut self, to: Offset) {
+    pub(crate) fn set_high_watermark(&mut self, to: Offset) {
         let before = self.offsets;
         if !self.offsets.committed(to) {
             return;
@@ -53,7 +53,7 @@ impl ReplicaState {
         if self.sync.on_commit(to) {
             self.delayed_fetches.wake();
         }
-        self.delayed_produces.acks.complete_through(to, &Ok(()));
+        self.delayed_produces.acks_all.complete_through(to, &Ok(()));
         let is_plain =
             before.last_stable == before.high_watermark && self.offsets.last_stable == to;
         // Recovered records have no byte counts, so committing them wakes every delayed fetch.
@@ -90,7 +90,7 @@ impl ReplicaState {
 
     /// Whether the high watermark is still below the start of this leader's epoch, so that a
     /// previous leader may have committed more (KIP-207).
-    pub(crate) fn may_lack_commits(&self) -> bool {
+    pub(crate) fn is_high_watermark_stale(&self) -> bool {
         matches!(&self.role, Role::Leading(leader) if !leader.is_sole_replica() && self.offsets.high_watermark < leader.epoch_start_offset())
     }
 }

@@ -37,15 +37,15 @@ impl Partition {
         may_join: impl Fn(BrokerId) -> bool,
     ) -> Option<IsrChange> {
         let mut state = self.lock();
-        let (now, by_sync) = (self.runtime.mono(), state.config.fsync);
+        let (now, fsync) = (self.runtime.mono(), state.config.fsync);
         match state.disk_health(now) {
-            DiskHealth::Hung if by_sync => {
+            DiskHealth::Hung if fsync => {
                 self.runtime.mark("partition.disk-stalled");
                 state.resign(now);
             }
             // Followers may be lagging because this disk hangs. Do not shrink the ISR until that is
             // known.
-            DiskHealth::Slow if by_sync => return None,
+            DiskHealth::Slow if fsync => return None,
             _ => {}
         }
         let own = state.local_offsets();
@@ -63,19 +63,19 @@ impl Partition {
                 leader_state.set_degraded(degraded.to_vec(), min_in_sync, lag_max, now);
                 let lag = (lag_max, now);
                 plant!("lag-time-in-seconds" => let lag = (1_000 * lag_max, now));
-                let wanted =
-                    leader_state.propose_isr(own, high_watermark, by_sync, lag, may_join)?;
+                let proposed =
+                    leader_state.propose_isr(own, high_watermark, fsync, lag, may_join)?;
                 plant!("pending-isr-ignored" => leader_state.on_rejected(now));
-                (leader_state.isr_state().epoch, wanted)
+                (leader_state.isr_state().epoch, proposed)
             }
             Role::Resigned {
                 partition_epoch,
-                ask_at,
+                send_at,
             } => {
-                if now < *ask_at {
+                if now < *send_at {
                     return None;
                 }
-                *ask_at = now + RESIGN_PAUSE;
+                *send_at = now + RESIGN_PAUSE;
                 (*partition_epoch, Vec::new())
             }
             Role::Idle | Role::Following(_) => return None,
@@ -93,7 +93,7 @@ impl Partition {
     }
 
     /// Handles the outcome of the AlterIsr request for `change`, unless newer metadata has ended it.
-    pub fn on_alter_isr_outcome(&self, change: &IsrChange, response: AlterIsrOutcome) {
+    pub fn on_alter_isr_outcome(&self, change: &IsrChange, outcome: AlterIsrOutcome) {
         let mut state = self.lock();
         let now = self.runtime.mono();
         if state.epoch != change.leader_epoch {
@@ -103,7 +103,7 @@ impl Partition {
         if let Role::Leading(leader_state) = &mut state.role
             && leader_state.isr_state().epoch == change.partition_epoch
         {
-            match response {
+            match outcome {
                 AlterIsrOutcome::AwaitMetadata => {}
                 AlterIsrOutcome::Rejected => leader_state.on_rejected(now),
                 AlterIsrOutcome::NoResponse => leader_state.on_no_response(now),
@@ -126,11 +126,20 @@ impl Partition {
 }
 
 impl ReplicaState {
+    /// The size of the ISR, if this broker is the leader and the partition is under min ISR.
+    pub(crate) fn isr_size_under_min(&self) -> Option<usize> {
+        let Role::Leading(leader) = &self.role else {
+            return None;
+        };
+        let is_under = leader.is_under_min_isr(self.config.min_in_sync);
+        is_under.then(|| leader.isr_state().in_sync.len())
+    }
+
     /// Rates the oldest sync or follower prefetch in progress against `lag_max`, if another ISR
     /// member could lead.
     fn disk_health(&mut self, now: Duration) -> DiskHealth {
         let has_successor =
-            matches!(&self.role, Role::Leading(led) if led.isr_state().in_sync.len() > 1);
+            matches!(&self.role, Role::Leading(leader) if leader.isr_state().in_sync.len() > 1);
         let limit = has_successor.then_some(self.config.lag_max);
         self.sync
             .disk_health(self.followers.oldest_prefetch(), limit, now)

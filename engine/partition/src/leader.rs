@@ -21,8 +21,8 @@ impl Partition {
     ) -> bool {
         let mut state = self.lock();
         let (now, end) = (self.runtime.mono(), state.log.end());
-        let agrees = state.agrees_with(position);
-        if state.epoch != position.leader_epoch || !agrees || position.requests_log_start() {
+        let is_matching = state.has_matching_log(position);
+        if state.epoch != position.leader_epoch || !is_matching || position.requests_log_start() {
             // A diverged log does not count, however long it is (KIP-595). Neither does a log that
             // lost its head, until the follower has learned whether the leader still has those
             // records.
@@ -45,7 +45,7 @@ impl Partition {
             synced: position.synced,
         };
         leader_state.update_follower(broker, incarnation, reached, end, now);
-        let joins = !leader_state.isr_state().in_sync.contains(&broker);
+        let is_outside_isr = !leader_state.isr_state().in_sync.contains(&broker);
         state.log.local_mut().skip_segments(position.next_segment);
         if state.log.is_compacted() {
             state.update_follower_clean(broker, position.compaction.clean);
@@ -56,15 +56,15 @@ impl Partition {
             state.notify_subscribers();
         }
         state.advance_high_watermark();
-        joins && position.end >= state.offsets.high_watermark
+        is_outside_isr && position.end >= state.offsets.high_watermark
     }
 
-    /// Serves a fetch from follower `asker` at `position`, with up to about `bytes_max` bytes of
+    /// Serves a fetch from follower `follower` at `position`, with up to about `bytes_max` bytes of
     /// records. Returns `None` if the follower is up to date or cannot be served yet; subscribers
     /// are notified when that changes.
     pub fn read_for_follower(
         &self,
-        asker: BrokerId,
+        follower: BrokerId,
         position: &ReplicaPosition,
         bytes_max: usize,
     ) -> Option<FetchResult> {
@@ -72,17 +72,16 @@ impl Partition {
         if state.lifecycle.is_deleted() || position.leader_epoch < state.epoch {
             return Some(FetchResult::NotLeader);
         }
-        // A leader that does not yet know `asker` as a replica may consider itself the only one. It
+        // A leader that does not yet know `follower` as a replica may consider itself the only one. It
         // could then lose unsynced records and write different ones at the same offsets and epoch.
-        let supplies =
-            matches!(&state.role, Role::Leading(led) if led.isr_state().replicas.contains(&asker));
-        if !supplies || position.leader_epoch != state.epoch || !state.lifecycle.is_online() {
+        let is_replica = matches!(&state.role, Role::Leading(leader) if leader.isr_state().replicas.contains(&follower));
+        if !is_replica || position.leader_epoch != state.epoch || !state.lifecycle.is_online() {
             // This broker does not know the follower or its epoch yet, or is recovering from a disk
             // failure. Subscribers are notified when that changes.
             return None;
         }
         let (start, end) = (state.log.start(), state.log.end());
-        if state.must_restart(asker, position) {
+        if state.must_restart(follower, position) {
             let restart_epoch = state.log.compaction().restart_epoch;
             return Some(FetchResult::Restart {
                 start,
@@ -97,17 +96,21 @@ impl Partition {
         }
         let high_watermark = state.offsets.high_watermark;
         let boundary = state.log.local().active_segment();
-        let rolled = boundary.start == end && position.segment_start != end;
-        let reported = high_watermark.min(position.end) <= position.high_watermark
+        let has_unseen_roll = boundary.start == end && position.segment_start != end;
+        let has_current_offsets = high_watermark.min(position.end) <= position.high_watermark
             && !position.requests_log_start()
             && position.replicas_clean == state.cleaning.replicas;
-        if position.end == end && !rolled && reported && start <= position.log_start {
+        if position.end == end
+            && !has_unseen_roll
+            && has_current_offsets
+            && start <= position.log_start
+        {
             return None;
         }
         let (segment, bytes) = if position.end == end {
             (boundary, Bytes::new())
         } else {
-            if !state.ensure_in_memory(asker, position.end, bytes_max) {
+            if !state.ensure_in_memory(follower, position.end, bytes_max) {
                 return None;
             }
             match state.log.replica_read(position.end, bytes_max) {
@@ -147,7 +150,7 @@ impl ReplicaState {
         let last_epoch = position.last_epoch;
         plant!("divergence-ignored" => let last_epoch = None);
         plant!("unknown-epoch-passes" => let last_epoch = last_epoch.filter(|last| {
-            self.log.end_offset_for(*last).is_none_or(|it| it.epoch == *last)
+            self.log.end_offset_for(*last).is_none_or(|ours| ours.epoch == *last)
         }));
         if let Some(last) = last_epoch {
             match self.log.end_offset_for(last) {
@@ -168,8 +171,8 @@ impl ReplicaState {
 
     /// Returns whether the records at `from` are in the page cache. If not, starts a prefetch and
     /// notifies subscribers when it completes, so that no core blocks on the disk.
-    fn ensure_in_memory(&mut self, asker: BrokerId, from: Offset, bytes_max: usize) -> bool {
-        if let Some(is_finished) = self.followers.poll_prefetch(asker, from) {
+    fn ensure_in_memory(&mut self, follower: BrokerId, from: Offset, bytes_max: usize) -> bool {
+        if let Some(is_finished) = self.followers.poll_prefetch(follower, from) {
             return is_finished;
         }
         let Some(fetching) = self.log.local().prefetch(&self.runtime, from, bytes_max) else {
@@ -177,13 +180,13 @@ impl ReplicaState {
         };
         self.runtime.mark("replica.cold-read");
         let now = self.runtime.mono();
-        self.followers.begin_prefetch(asker, from, now);
+        self.followers.begin_prefetch(follower, from, now);
         let partition = self.partition();
         self.runtime.spawn("replica-fetch", async move {
             // The read that follows reports any error.
             let _ = fetching.await;
             let mut state = partition.lock();
-            state.followers.finish_prefetch(asker, from);
+            state.followers.finish_prefetch(follower, from);
             state.notify_subscribers();
         });
         false
@@ -191,7 +194,7 @@ impl ReplicaState {
 
     /// Whether the follower's log at `position` has not diverged: this log has the follower's
     /// latest epoch, and that epoch ends here at or after the follower's log end offset.
-    fn agrees_with(&self, position: &ReplicaPosition) -> bool {
+    fn has_matching_log(&self, position: &ReplicaPosition) -> bool {
         if self.diverged_basis(position).is_some() {
             return false;
         }

@@ -16,8 +16,15 @@ use crate::{Acks, Partition};
 pub(crate) struct LeaderTransfer {
     /// The end of the last acks=1 batch.
     end: Offset,
-    /// The successor's leader epoch, and the time at which the transfer counts as abandoned.
-    pending: Option<(LeaderEpoch, Duration)>,
+    pending: Option<PendingTransfer>,
+}
+
+#[derive(Clone, Copy)]
+struct PendingTransfer {
+    /// The successor's leader epoch.
+    next: LeaderEpoch,
+    /// When the transfer counts as abandoned.
+    deadline: Duration,
 }
 
 impl LeaderTransfer {
@@ -31,7 +38,7 @@ impl LeaderTransfer {
         acks == Acks::Leader
             && self
                 .pending
-                .is_some_and(|(next, until)| epoch < next && now() < until)
+                .is_some_and(|pending| epoch < pending.next && now() < pending.deadline)
     }
 
     pub(crate) fn on_append(&mut self, acks: Acks, log_end: Offset) {
@@ -45,14 +52,15 @@ impl Partition {
     /// Rejects acks=1 batches until the leader epoch `next` begins, but at most for `limit`. Returns
     /// whether all earlier ones are acknowledged and on every ISR member; if not, call it again.
     ///
-    /// The change may be this leader's own AlterIsr request. Until that completes, no lagging follower
-    /// can be removed and acks=all writes wait for it, so the transfer does not.
+    /// The leader change may be part of this leader's own pending AlterIsr request. Until that
+    /// completes no follower can be removed from the ISR, so a lagging one is not waited for.
     pub fn prepare_transfer(&self, next: LeaderEpoch, limit: Duration) -> bool {
         let mut state = self.lock();
         if state.epoch >= next {
             return true;
         }
-        state.transfer.pending = Some((next, self.runtime.mono() + limit));
+        let deadline = self.runtime.mono() + limit;
+        state.transfer.pending = Some(PendingTransfer { next, deadline });
         let Role::Leading(leader) = &state.role else {
             return true;
         };
@@ -64,7 +72,7 @@ impl Partition {
         if end <= state.offsets.high_watermark {
             return true;
         }
-        let is_ready = state.delayed_produces.own_acks.is_empty()
+        let is_ready = state.delayed_produces.acks_leader.is_empty()
             && leader.maximal_isr().all(|id| has_all(id) || is_blocked(id));
         if is_ready && let Some(id) = leader.maximal_isr().find(|id| !has_all(*id)) {
             self.runtime.mark("transfer.follower-skipped");

@@ -1,5 +1,7 @@
 //! Tracks the synced records that the disk lost, until they are restored. See `data_loss`.
 
+use std::ops::Range;
+
 use highwater_log::RecoveryReport;
 use highwater_types::Offset;
 
@@ -13,9 +15,9 @@ pub(crate) struct LostRanges {
     tail: Option<Offset>,
     /// The log end offset before records were lost or discarded; `None` once they are refetched.
     end_before_loss: Option<Offset>,
-    /// This replica has resigned and become unverified, and there has been no leader since. The
-    /// controller elects it only after comparing its intact log with the others.
-    pub(crate) awaits_comparison: bool,
+    /// This replica has resigned, and there has been no leader since. The controller elects it again
+    /// only after comparing its intact log end offset with those of the other replicas.
+    pub(crate) awaits_log_comparison: bool,
 }
 
 impl LostRanges {
@@ -31,27 +33,30 @@ impl LostRanges {
 
     /// Whether a log that ends at `log_end` still lacks lost records.
     pub(crate) fn is_incomplete(&self, log_end: Offset) -> bool {
-        self.first.is_some() || self.end_before_loss.is_some_and(|had| log_end < had)
+        self.first.is_some()
+            || self
+                .end_before_loss
+                .is_some_and(|old_end| log_end < old_end)
     }
 
     /// Records the losses in `report`, keeping the known ones if it has none.
     pub(crate) fn record(&mut self, report: &RecoveryReport) {
         let from = |range: Option<(Offset, Offset)>| range.map(|(from, _)| from);
         // The comparison may have used the log end offset from before this loss.
-        self.awaits_comparison &= report.missing.is_none();
+        self.awaits_log_comparison &= report.missing.is_none();
         self.first = from(report.missing).or(self.first);
         self.tail = from(report.missing_end).or(self.tail);
     }
 
-    /// Records that the log, which ended at `had`, must be refetched up to there.
-    pub(crate) fn refetch_to(&mut self, had: Offset) {
-        self.end_before_loss = self.end_before_loss.max(Some(had));
+    /// Records that the log, which ended at `old_end`, must be refetched up to there.
+    pub(crate) fn refetch_to(&mut self, old_end: Offset) {
+        self.end_before_loss = self.end_before_loss.max(Some(old_end));
     }
 
-    /// Records that the whole log, which ended at `had`, was discarded in order to refetch it.
-    pub(crate) fn on_discard(&mut self, had: Offset) {
-        (self.first, self.tail, self.awaits_comparison) = (None, None, false);
-        self.refetch_to(had);
+    /// Records that the whole log, which ended at `old_end`, was discarded in order to refetch it.
+    pub(crate) fn on_discard(&mut self, old_end: Offset) {
+        (self.first, self.tail, self.awaits_log_comparison) = (None, None, false);
+        self.refetch_to(old_end);
     }
 
     /// Records that the lost head need not be refetched, which leaves the lost tail, if any.
@@ -69,12 +74,12 @@ impl LostRanges {
     /// had no more records.
     pub(crate) fn on_fetch(&mut self, log_end: Offset, is_caught_up: bool) {
         self.end_before_loss
-            .take_if(|had| is_caught_up || *had <= log_end);
+            .take_if(|old_end| is_caught_up || *old_end <= log_end);
     }
 
-    /// Records that the segment `[start, end)` is intact.
-    pub(crate) fn on_repair(&mut self, start: Offset, end: Offset) {
-        self.first.take_if(|first| (start..end).contains(first));
+    /// Records that the segment with the offsets `segment` is intact.
+    pub(crate) fn on_repair(&mut self, segment: Range<Offset>) {
+        self.first.take_if(|first| segment.contains(first));
     }
 }
 
@@ -103,9 +108,9 @@ mod tests {
     fn a_lost_tail_remains_after_the_head_is_accepted_until_its_segment_is_repaired() {
         let mut lost = lost_head_and_tail();
         lost.accept_head_loss();
-        lost.on_repair(Offset(10), Offset(15));
+        lost.on_repair(Offset(10)..Offset(15));
         assert_eq!(lost.first(), Some(Offset(15)));
-        lost.on_repair(Offset(15), Offset(20));
+        lost.on_repair(Offset(15)..Offset(20));
         assert!(!lost.is_incomplete(Offset(20)));
     }
 

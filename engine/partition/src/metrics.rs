@@ -143,7 +143,7 @@ impl Partition {
             Role::Leading(leader) => {
                 let isr = leader.isr_state();
                 let lag = |id: &BrokerId| {
-                    let end = leader.follower_offsets(*id).map(|it| it.end);
+                    let end = leader.follower_offsets(*id).map(|follower| follower.end);
                     let end: Offset = end.unwrap_or(leader.epoch_start_offset());
                     FollowerLag {
                         follower: *id,
@@ -173,21 +173,21 @@ impl Partition {
 }
 
 impl ReplicaState {
-    /// Counts the ISR change or the election that `wanted`, in which this broker leads, brings.
-    pub(crate) fn count_leader_change(&self, wanted: &PartitionState, is_same_epoch: bool) {
+    /// Counts the ISR change or the election that `metadata`, in which this broker leads, brings.
+    pub(crate) fn count_leader_change(&self, metadata: &PartitionState, is_same_epoch: bool) {
         let counters = &self.config.counters;
         match &self.role {
             Role::Leading(leader) => {
                 let before = leader.isr_state();
-                if wanted.partition_epoch > before.epoch {
-                    counters.count_isr_change(&before.in_sync, &wanted.in_sync);
+                if metadata.partition_epoch > before.epoch {
+                    counters.count_isr_change(&before.in_sync, &metadata.in_sync);
                 }
             }
             // The first leader of a partition is not elected.
-            _ if is_same_epoch || wanted.leader_epoch == LeaderEpoch(0) => {}
+            _ if is_same_epoch || metadata.leader_epoch == LeaderEpoch(0) => {}
             _ => {
-                let is_preferred = wanted.replicas.first() == Some(&self.me);
-                counters.count_election(wanted.unclean == wanted.leader_epoch, is_preferred);
+                let is_preferred = metadata.replicas.first() == Some(&self.me);
+                counters.count_election(metadata.unclean == metadata.leader_epoch, is_preferred);
             }
         }
     }

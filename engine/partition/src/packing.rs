@@ -74,14 +74,14 @@ impl Partition {
         let scan = {
             let state = self.lock();
             state
-                .check_online()
+                .check_writable()
                 .ok()
                 .and_then(|()| state.log.local().begin_measuring(state.can_pack()))
         };
         let Some(mut scan) = scan else { return false };
         let mut step = Ok(false);
         while step == Ok(false) {
-            if self.lock().check_online().is_err() {
+            if self.lock().check_writable().is_err() {
                 return false;
             }
             let job = move || (scan.step(), scan);
@@ -97,7 +97,7 @@ impl Partition {
     pub fn has_segment_to_pack(&self) -> bool {
         let state = self.lock();
         let (committed, now_ms) = (state.offsets.high_watermark, state.packing_time());
-        state.check_writable().is_ok() && state.log.has_segment_to_pack(committed, now_ms)
+        state.check_may_rewrite().is_ok() && state.log.has_segment_to_pack(committed, now_ms)
     }
 
     /// Returns up to `max_bytes` of the committed batches at `from` that are compressed already, for
@@ -145,7 +145,7 @@ impl Partition {
             && let Some(packer) = self.write_blocks(packer).await?
         {
             let mut state = self.lock();
-            state.check_writable()?;
+            state.check_may_rewrite()?;
             state.log.pause_packing(packer);
             self.runtime.mark("packed.extended");
         }
@@ -166,7 +166,7 @@ impl Partition {
     async fn try_pack_segment(&self) -> Result<Option<PackedSizes>, CleanError> {
         let packer = {
             let mut state = self.lock();
-            state.check_writable()?;
+            state.check_may_rewrite()?;
             let (committed, now_ms) = (state.offsets.high_watermark, state.packing_time());
             state.log.begin_packing(committed, now_ms)?
         };
@@ -179,14 +179,14 @@ impl Partition {
         let new = packer.finish().await?;
         let (plain_len, packed_len) = (new.id.len, new.packed_len);
         let mut state = self.lock();
-        state.check_online()?;
+        state.check_writable()?;
         plant!("unlinks-before-rename" => {
             let _ = self.runtime.disk().remove(&format!("{}/{}.msg", self.name(), new.id.no));
         });
         self.runtime.mark("packed.written");
         let swapped = state.log.swap_packed(new);
         match state.log.failure().cloned() {
-            Some(failure) => state.disk_failed(failure),
+            Some(failure) => state.on_disk_failure(failure),
             None => state.start_sync(),
         }
         swapped?;
@@ -222,13 +222,13 @@ impl Partition {
             {
                 // Under the lock, because the directory of a deleted partition may get a new owner.
                 let mut state = self.lock();
-                state.check_writable()?;
+                state.check_may_rewrite()?;
                 if step == PackStep::Declined {
                     state.log.keep_plain(&packer);
                     self.runtime.mark("packed.declined");
                     return Ok(None);
                 }
-                if !self.admits_pass(packer.remaining_len()) {
+                if !self.has_space_for_rewrite(packer.remaining_len()) {
                     self.runtime.mark("packed.lacks-space");
                     return Err(state.no_space());
                 }
@@ -245,5 +245,5 @@ impl Partition {
 /// A partial file takes space and frees none, so it does not grow while disk space is short. A retention limit
 /// does not stop it, because a partition normally stays at that limit.
 fn may_extend(state: &ReplicaState) -> bool {
-    state.config.packer.disk_pressure() == Pressure::Low && state.check_writable().is_ok()
+    state.config.packer.disk_pressure() == Pressure::Low && state.check_may_rewrite().is_ok()
 }

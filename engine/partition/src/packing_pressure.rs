@@ -129,12 +129,12 @@ impl Partition {
         position: &ReplicaPosition,
     ) -> bool {
         let state = self.lock();
-        matches!(&state.role, Role::Leading(it) if it.maximal_isr().all(|id| id != follower))
+        matches!(&state.role, Role::Leading(leader) if leader.maximal_isr().all(|id| id != follower))
             && state
                 .log
                 .segments()
-                .find(|it| it.end > position.segment_start)
-                .is_some_and(|it| it.packed_bytes.is_some())
+                .find(|segment| segment.end > position.segment_start)
+                .is_some_and(|segment| segment.packed_bytes.is_some())
     }
 
     /// Waits until the segments below `end` that compaction or a repair has unpacked are packed again,
@@ -172,7 +172,7 @@ impl ReplicaState {
     }
 
     pub(crate) fn can_pack(&self) -> bool {
-        !self.packing.has_failed && self.check_writable().is_ok()
+        !self.packing.has_failed && self.check_may_rewrite().is_ok()
     }
 
     pub(crate) fn pressure(&self) -> Pressure {

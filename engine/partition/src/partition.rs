@@ -131,9 +131,9 @@ impl Partition {
         state.delayed_fetches.len() + state.delayed_produces.len()
     }
 
-    /// Runs `look` on the log under the partition lock, for example to describe or checkpoint it.
-    pub fn with_log<T>(&self, look: impl FnOnce(&Log) -> T) -> T {
-        look(&self.lock().log)
+    /// Runs `read` on the log under the partition lock, for example to describe or checkpoint it.
+    pub fn with_log<T>(&self, read: impl FnOnce(&Log) -> T) -> T {
+        read(&self.lock().log)
     }
 
     /// Applies changed settings.
@@ -141,9 +141,9 @@ impl Partition {
         let mut state = self.lock();
         state.log.reconfigure(config.log.clone());
         state.log.set_journal(config.journal());
-        let is_promoted = config.fsync && !state.config.fsync;
+        let enables_fsync = config.fsync && !state.config.fsync;
         state.config = config;
-        if is_promoted {
+        if enables_fsync {
             // Records acknowledged under `durability=replicated` must now be fsynced.
             state.start_sync();
         }
@@ -174,7 +174,8 @@ impl Partition {
     pub async fn close(&self) -> LogCheckpoint {
         self.lock().log.set_journal(None);
         self.sync_now().await;
-        // The clean-shutdown marker, the next startup and offset commits need the rest.
+        // The last free space is reserved for the clean-shutdown marker, the next startup and offset
+        // commits.
         let has_space = self
             .runtime
             .disk()

@@ -87,8 +87,8 @@ enum Decision {
 impl Redirects {
     /// Decides whether to redirect the consumer `reader`, which fetches at offset `from`.
     fn decide(&mut self, reader: SocketAddr, from: Offset, now: Duration) -> Decision {
-        self.0.retain(|one| now < one.at + REDIRECT_TTL);
-        if let Some(known) = self.0.iter_mut().find(|one| one.reader == reader) {
+        self.0.retain(|redirect| now < redirect.at + REDIRECT_TTL);
+        if let Some(known) = self.0.iter_mut().find(|redirect| redirect.reader == reader) {
             if known.came_back {
                 return Decision::StaysOnLeader;
             }
@@ -120,9 +120,12 @@ impl Redirects {
             count <= REDIRECTS_MAX,
             "{count} redirects exceed {REDIRECTS_MAX}"
         );
-        let mut readers = self.0.iter().map(|one| one.reader);
+        let mut readers = self.0.iter().map(|redirect| redirect.reader);
         if let Some(newest) = readers.next_back() {
-            assert!(readers.all(|it| it != newest), "{newest} has two redirects");
+            assert!(
+                readers.all(|reader| reader != newest),
+                "{newest} has two redirects"
+            );
         }
     }
 }

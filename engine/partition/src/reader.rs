@@ -158,7 +158,7 @@ impl Reader<'_> {
     pub fn watermarks(self) -> Result<Watermarks, OffsetError> {
         let state = self.partition.lock();
         let offsets = self.admit(&state)?;
-        if !self.allows_follower && state.may_lack_commits() {
+        if !self.allows_follower && state.is_high_watermark_stale() {
             return Err(OffsetError::HighWatermarkUnknown(offsets));
         }
         Ok(Watermarks {

@@ -81,7 +81,7 @@ pub(crate) struct Subscribers(Vec<Weak<ReadySet>>);
 
 impl Subscribers {
     pub(crate) fn subscribe(&mut self, ready_set: &Arc<ReadySet>) -> bool {
-        let same = |hung: &Weak<ReadySet>| std::ptr::eq(hung.as_ptr(), Arc::as_ptr(ready_set));
+        let same = |known: &Weak<ReadySet>| std::ptr::eq(known.as_ptr(), Arc::as_ptr(ready_set));
         let is_new = !self.0.iter().any(same);
         if is_new {
             self.0.push(Arc::downgrade(ready_set));

@@ -46,7 +46,7 @@ pub(crate) struct ReplicaState {
     /// The leader epoch of the latest unclean election ([`PartitionState::unclean`]).
     ///
     /// [`PartitionState::unclean`]: highwater_metadata::PartitionState
-    pub(crate) unclean: LeaderEpoch,
+    pub(crate) unclean_epoch: LeaderEpoch,
     pub(crate) role: Role,
     /// Whether the metadata lists this replica in the ISR.
     pub(crate) is_in_sync: bool,
@@ -95,7 +95,7 @@ impl ReplicaState {
             owner: Weak::clone(owner),
             lifecycle: Lifecycle::default(),
             epoch: LeaderEpoch(0),
-            unclean: LeaderEpoch(0),
+            unclean_epoch: LeaderEpoch(0),
             role: Role::Idle,
             is_in_sync: false,
             refetch_at: None,

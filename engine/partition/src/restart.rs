@@ -4,7 +4,7 @@
 //!  repair impossible, or      the leader stops     out of the ISR     the follower discards
 //!  another `restart_epoch` --> counting it -------> and ELR ---------> its log and fetches it again
 //! ```
-//! The leader gives the order, because only it knows that no ISR expansion is in flight.
+//! The leader decides when, because only the leader knows that no ISR expansion is in flight.
 
 use highwater_types::{BrokerId, CompactionState, LeaderEpoch, Offset, ReplicaPosition};
 

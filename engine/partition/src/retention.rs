@@ -38,7 +38,7 @@ impl Partition {
                 state.start_sync();
                 state.notify_subscribers();
             } else if let Some(failure) = state.log.failure().cloned() {
-                return state.disk_failed(failure);
+                return state.on_disk_failure(failure);
             }
         }
         // Otherwise followers roll at the same offsets as the leader.
@@ -55,7 +55,7 @@ impl Partition {
         // On a full disk the segment stays active until retention has freed space.
         let rolled = state.log.roll_if_idle(now_ms);
         match state.log.failure().cloned() {
-            Some(failure) => state.disk_failed(failure),
+            Some(failure) => state.on_disk_failure(failure),
             None if rolled.is_ok_and(|rolled| rolled) => {
                 state.start_sync();
                 state.notify_subscribers();
@@ -80,7 +80,7 @@ impl Partition {
         let is_due = state
             .log
             .due_below_start(now_ms)
-            .is_some_and(|it| it <= now_ms);
+            .is_some_and(|due_ms| due_ms <= now_ms);
         // Followers roll only where the leader did.
         let must_roll = matches!(state.role, Role::Leading(_))
             && state.log.start() == state.log.end()
@@ -92,7 +92,7 @@ impl Partition {
         }
         state.log.local_mut().release_idle();
         match state.log.failure().cloned() {
-            Some(failure) => state.disk_failed(failure),
+            Some(failure) => state.on_disk_failure(failure),
             None if must_roll || is_due => state.start_sync(),
             None => {}
         }
@@ -107,7 +107,8 @@ impl Partition {
             .age(self.runtime.mono().as_millis() as u64);
     }
 
-    /// See [`highwater_log::Log::evict_producer`].
+    /// Expires producer `id` if it has been idle for `idle_ms_min` ms and may be evicted. Returns
+    /// whether it was expired.
     pub fn evict_producer(&self, id: ProducerId, idle_ms_min: u64) -> bool {
         let mut state = self.lock();
         state.lifecycle.is_writable() && state.log.producers_mut().evict(id, idle_ms_min)
@@ -122,7 +123,7 @@ impl Partition {
                 .log
                 .segments()
                 .last()
-                .is_some_and(|it| it.bytes >= segment_bytes)
+                .is_some_and(|active| active.bytes >= segment_bytes)
         {
             // On a full disk the segment stays active.
             let rolled = state.log.roll(self.runtime.wall_ms());
@@ -149,7 +150,7 @@ impl Partition {
         let old_start = state.log.start();
         state.log.apply_retention(to, limit, self.runtime.wall_ms());
         state.finish_retention();
-        Some(state.log.start()).filter(|it| *it > old_start)
+        Some(state.log.start()).filter(|start| *start > old_start)
     }
 
     /// Frees the disk space below the log start offset as early as is safe. Returns whether files
@@ -187,7 +188,7 @@ impl ReplicaState {
             self.notify_subscribers();
         }
         match self.log.failure().cloned() {
-            Some(failure) => self.disk_failed(failure),
+            Some(failure) => self.on_disk_failure(failure),
             None => self.start_sync(),
         }
     }

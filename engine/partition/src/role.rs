@@ -37,7 +37,7 @@ pub(crate) enum Role {
         partition_epoch: u32,
         /// When to ask the controller to elect another leader. Reset to zero when the disk
         /// recovers.
-        ask_at: Duration,
+        send_at: Duration,
     },
     /// This broker replicates from the given leader, if there is one.
     Following(Option<BrokerId>),
@@ -61,56 +61,56 @@ pub struct Membership {
 const RESIGN_AGAIN_PAUSE: Duration = Duration::from_secs(10);
 
 impl Partition {
-    /// Applies the partition state `wanted` from the metadata, becoming leader or follower as
+    /// Applies the partition state `metadata` from the metadata, becoming leader or follower as
     /// needed. A state with an older leader epoch is ignored. `tier` is the partition's tier, from
-    /// metadata that is no older than `wanted`.
-    pub fn apply_partition_state(&self, wanted: &PartitionState, tier: Option<&Arc<Tier>>) {
+    /// metadata that is no older than `metadata`.
+    pub fn apply_partition_state(&self, metadata: &PartitionState, tier: Option<&Arc<Tier>>) {
         let mut state = self.lock();
         if state.lifecycle.is_deleted() {
             return;
         }
-        let leads = wanted.leader == Some(state.me);
+        let leads = metadata.leader == Some(state.me);
         let known = !matches!(state.role, Role::Idle);
-        if known && wanted.leader_epoch < state.epoch {
+        if known && metadata.leader_epoch < state.epoch {
             return;
         }
-        let same_epoch = known && wanted.leader_epoch == state.epoch;
-        state.unclean = wanted.unclean;
-        state.is_in_sync = wanted.in_sync.contains(&state.me);
+        let same_epoch = known && metadata.leader_epoch == state.epoch;
+        state.unclean_epoch = metadata.unclean;
+        state.is_in_sync = metadata.in_sync.contains(&state.me);
         if state.is_in_sync {
             state.packing.copy_time_ms = None;
         }
-        if state.began_uncleanly() {
+        if state.follows_unclean_election() {
             // Producers whose records were lost continue with their next sequence number, so accept
             // any sequence from an unknown producer (KAFKA-15591).
             state.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
         }
         if leads {
-            state.count_leader_change(wanted, same_epoch);
+            state.count_leader_change(metadata, same_epoch);
         }
         match &mut state.role {
             Role::Leading(leader_state) if same_epoch => {
                 let before = leader_state.isr_state().in_sync.clone();
-                leader_state.update_isr_state(isr_state(wanted));
+                leader_state.update_isr_state(isr_state(metadata));
                 self.mark_isr_change(&before, &leader_state.isr_state().in_sync);
                 state.advance_high_watermark();
                 state.update_clean_offsets();
             }
             Role::Resigned {
                 partition_epoch, ..
-            } if same_epoch => *partition_epoch = wanted.partition_epoch,
-            Role::Following(leader) if same_epoch && !leads => *leader = wanted.leader,
+            } if same_epoch => *partition_epoch = metadata.partition_epoch,
+            Role::Following(leader) if same_epoch && !leads => *leader = metadata.leader,
             _ if leads => match tier {
-                Some(tier) if !state.continue_from_tier(tier, wanted) => {
-                    state.decline_leadership(wanted)
+                Some(tier) if !state.continue_from_tier(tier, metadata) => {
+                    state.decline_leadership(metadata)
                 }
-                Some(tier) if state.needs_producers_of(tier, wanted) => {
-                    state.become_follower(wanted);
+                Some(tier) if state.needs_producers_of(tier, metadata) => {
+                    state.become_follower(metadata);
                     state.role = Role::Following(None);
                 }
-                _ => state.become_leader(wanted),
+                _ => state.become_leader(metadata),
             },
-            _ => state.become_follower(wanted),
+            _ => state.become_follower(metadata),
         }
         state.notify_subscribers();
     }
@@ -155,11 +155,11 @@ impl Partition {
         }
     }
 
-    /// Runs `look` on the leader state under the partition lock; `None` if this broker is not the
+    /// Runs `read` on the leader state under the partition lock; `None` if this broker is not the
     /// leader.
-    pub fn with_leader_state<T>(&self, look: impl FnOnce(&LeaderState) -> T) -> Option<T> {
+    pub fn with_leader_state<T>(&self, read: impl FnOnce(&LeaderState) -> T) -> Option<T> {
         match &self.lock().role {
-            Role::Leading(leader_state) => Some(look(leader_state)),
+            Role::Leading(leader_state) => Some(read(leader_state)),
             Role::Idle | Role::Resigned { .. } | Role::Following(_) => None,
         }
     }
@@ -171,12 +171,12 @@ impl Partition {
 }
 
 impl ReplicaState {
-    fn become_leader(&mut self, wanted: &PartitionState) {
-        let (epoch, end) = (wanted.leader_epoch, self.log.end());
-        let lacks_committed = self.began_uncleanly();
+    fn become_leader(&mut self, metadata: &PartitionState) {
+        let (epoch, end) = (metadata.leader_epoch, self.log.end());
+        let lacks_committed = self.follows_unclean_election();
         let is_copying = end < self.log.compaction().end();
-        // The epoch of an unclean election must survive a restart: see `began_uncleanly`.
-        let record_epoch = if wanted.replicas.len() == 1 && !lacks_committed {
+        // The epoch of an unclean election must survive a restart: see `follows_unclean_election`.
+        let record_epoch = if metadata.replicas.len() == 1 && !lacks_committed {
             Log::become_sole_leader
         } else {
             Log::become_leader
@@ -194,26 +194,26 @@ impl ReplicaState {
                 "partition {}: cannot become leader: {error}",
                 self.name()
             );
-            return self.decline_leadership(wanted);
+            return self.decline_leadership(metadata);
         }
         if lacks_committed {
             // Above the high watermark, this log may have other records than those that were committed.
             let committed_end = self.offsets.high_watermark.min(end);
-            self.report_unclean_election(wanted, committed_end, is_copying);
+            self.report_unclean_election(metadata, committed_end, is_copying);
         }
         self.epoch = epoch;
-        self.delayed_produces.forget_abandoned();
+        self.delayed_produces.forget_failed();
         self.cleaning.reset();
         self.verifications.clear();
         self.followers.on_election(self.runtime.mono());
         let had_resigned = matches!(self.role, Role::Resigned { .. });
-        let is_reelected = std::mem::take(&mut self.lost.awaits_comparison) || had_resigned;
+        let is_reelected = std::mem::take(&mut self.lost.awaits_log_comparison) || had_resigned;
         let now = self.runtime.mono();
         let began_at = end;
         plant!("isr-expands-too-early" => let began_at = Offset::ZERO);
         let leader_state = LeaderState::new(
             (self.me, self.incarnation),
-            isr_state(wanted),
+            isr_state(metadata),
             began_at,
             now,
         );
@@ -224,7 +224,7 @@ impl ReplicaState {
                 end
             };
             // This also completes delayed produces that waited for replicas since removed.
-            self.commit_to(committed.min(end));
+            self.set_high_watermark(committed.min(end));
             // Recovered records must be synced before any read is served, because a previous
             // incarnation may have served them.
             let behind = self.offsets.high_watermark < end;
@@ -246,20 +246,21 @@ impl ReplicaState {
         self.role = Role::Leading(leader_state);
         if self.lifecycle.is_offline() {
             // The disk is still offline: another replica must lead, or this one in a newer epoch.
-            let is_last = wanted.in_sync.len() == 1 && wanted.eligible.is_empty();
-            let ask_at = match had_resigned {
+            let is_last = metadata.in_sync.len() == 1 && metadata.eligible.is_empty();
+            let send_at = match had_resigned {
                 _ if is_last => Duration::MAX,
                 true => now + RESIGN_AGAIN_PAUSE,
                 false => now,
             };
-            self.resign(ask_at);
-        } else if self.log.producers().missing_from().is_some() && wanted.isr_and_elr().count() > 1
+            self.resign(send_at);
+        } else if self.log.producers().missing_from().is_some()
+            && metadata.isr_and_elr().count() > 1
         {
             // The broker reports this replica's loss: see `must_leave_isr`. The resignation is sent
             // only if the other members have left in the meantime.
             self.resign(now + RESIGN_AGAIN_PAUSE);
         } else if self.has_lost_records()
-            && wanted.in_sync.len() + wanted.eligible.len() > 1
+            && metadata.in_sync.len() + metadata.eligible.len() > 1
             && (!is_reelected || !self.config.fsync)
         {
             // Another replica has the records that this disk lost, so it should lead and this
@@ -283,24 +284,24 @@ impl ReplicaState {
     }
 
     /// Asks the controller for another election, without having led in this epoch.
-    fn decline_leadership(&mut self, wanted: &PartitionState) {
-        self.become_follower(wanted);
+    fn decline_leadership(&mut self, metadata: &PartitionState) {
+        self.become_follower(metadata);
         self.role = Role::Resigned {
-            partition_epoch: wanted.partition_epoch,
-            ask_at: self.runtime.mono(),
+            partition_epoch: metadata.partition_epoch,
+            send_at: self.runtime.mono(),
         };
     }
 
     /// Logs what an unclean election loses, if the log is known to be committed up to `end`.
     /// `is_copying` is set if the log holds compacted batches whose newer values it had not fetched yet.
-    fn report_unclean_election(&self, wanted: &PartitionState, end: Offset, is_copying: bool) {
+    fn report_unclean_election(&self, metadata: &PartitionState, end: Offset, is_copying: bool) {
         self.runtime.mark("partition.leads-uncleanly");
         let earlier = if is_copying {
             ", and so may all earlier values of their keys, which compaction had removed"
         } else {
             ""
         };
-        let (epoch, unclean) = (wanted.leader_epoch, wanted.unclean);
+        let (epoch, unclean) = (metadata.leader_epoch, metadata.unclean);
         if unclean < epoch {
             return warn!(
                 self.runtime,
@@ -336,15 +337,15 @@ impl ReplicaState {
         );
     }
 
-    fn become_follower(&mut self, wanted: &PartitionState) {
+    fn become_follower(&mut self, metadata: &PartitionState) {
         if matches!(self.role, Role::Leading(_)) {
             self.runtime.mark("partition.deposed");
         }
-        self.lost.awaits_comparison |= matches!(self.role, Role::Resigned { .. })
-            && wanted.awaits_log_end_of(self.me, self.incarnation);
-        self.lost.awaits_comparison &= wanted.leader.is_none();
-        self.epoch = wanted.leader_epoch;
-        self.role = Role::Following(wanted.leader);
+        self.lost.awaits_log_comparison |= matches!(self.role, Role::Resigned { .. })
+            && metadata.awaits_log_end_of(self.me, self.incarnation);
+        self.lost.awaits_log_comparison &= metadata.leader.is_none();
+        self.epoch = metadata.leader_epoch;
+        self.role = Role::Following(metadata.leader);
         self.cleaning.reset();
         self.sync.block_reads_until(None);
         self.verifications.clear();
@@ -361,15 +362,15 @@ impl ReplicaState {
 
     /// Resigns leadership, unless this is the only replica. Other replicas may have records that
     /// this disk lost, and the leader must not write different records at those offsets. From
-    /// `ask_at` on, [`Partition::next_isr_change`] asks the controller to elect another leader.
-    pub(crate) fn resign(&mut self, ask_at: Duration) {
+    /// `send_at` on, [`Partition::next_isr_change`] asks the controller to elect another leader.
+    pub(crate) fn resign(&mut self, send_at: Duration) {
         if let Role::Leading(leader_state) = &self.role
             && !leader_state.is_sole_replica()
         {
             self.runtime.mark("partition.resigned");
             self.role = Role::Resigned {
                 partition_epoch: leader_state.isr_state().epoch,
-                ask_at,
+                send_at,
             };
             // The batches will be committed if the next leader has them. Producers retry there.
             self.delayed_produces.fail_all(&AckError::NotLeader);
@@ -378,8 +379,8 @@ impl ReplicaState {
     }
 
     /// Whether the newest unclean leader election came after the newest epoch in this log.
-    pub(crate) fn began_uncleanly(&self) -> bool {
-        self.unclean > self.log.epochs().newest().unwrap_or_default()
+    pub(crate) fn follows_unclean_election(&self) -> bool {
+        self.unclean_epoch > self.log.epochs().newest().unwrap_or_default()
     }
 
     /// Whether the partition has replicas on other brokers.

@@ -12,6 +12,7 @@ use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo};
 
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
+use crate::suspect_segments::FailedRead;
 use crate::{OffsetError, Partition};
 
 /// The changes to a leader's sealed segments that are not yet recorded in the metadata.
@@ -47,7 +48,7 @@ impl Partition {
         }
         let (start, committed) = (state.log.start(), state.offsets.high_watermark);
         let is_known = |SegmentRange { no, start, end }: &SegmentRange| {
-            let found = known.binary_search_by_key(start, |one| one.start);
+            let found = known.binary_search_by_key(start, |segment| segment.start);
             found.is_ok_and(|at| known[at].is(*no, *start, *end))
         };
         let segments: Vec<SegmentNo> = state
@@ -82,11 +83,12 @@ impl Partition {
     pub fn unreplicable_offset(&self) -> Option<Offset> {
         let state = self.lock();
         let leads = matches!(state.role, Role::Leading(_)) && state.lifecycle.is_online();
-        let (rejected, bytes_max) = state.suspects.unreadable_at().filter(|_| leads)?;
-        let is_uncommitted = rejected >= state.offsets.high_watermark && rejected < state.log.end();
+        let FailedRead { offset, bytes_max } =
+            state.suspects.last_failed_read().filter(|_| leads)?;
+        let is_uncommitted = offset >= state.offsets.high_watermark && offset < state.log.end();
         // The device may have failed only once, and the segment may have been repaired since.
         // The whole read is repeated, because an unreadable sector in any of its batches fails it.
-        (is_uncommitted && state.log.replica_read(rejected, bytes_max).is_err()).then_some(rejected)
+        (is_uncommitted && state.log.replica_read(offset, bytes_max).is_err()).then_some(offset)
     }
 
     /// Whether the log still has a segment in which a read failed, and that was not verified since.
@@ -95,7 +97,9 @@ impl Partition {
         let state = self.lock();
         let mut segments = state.log.segments();
         state.suspects.has_queued()
-            && segments.any(|it| state.suspects.is_queued(it.no) && it.end > state.log.start())
+            && segments.any(|segment| {
+                state.suspects.is_queued(segment.no) && segment.end > state.log.start()
+            })
     }
 
     /// Removes and returns the segments that may be corrupt. The caller must verify them.
@@ -134,8 +138,8 @@ impl ReplicaState {
         let is_disk = matches!(error, ReadError::Disk(_));
         // While the log is offline, a disk error does not implicate a segment: the log will be
         // reopened.
-        let is_told = !is_disk || self.lifecycle.is_online();
-        let Some(segment) = self.log.local().segment_of(&error).filter(|_| is_told) else {
+        let implicates_segment = !is_disk || self.lifecycle.is_online();
+        let Some(segment) = self.log.local().segment_of(&error).filter(|_| implicates_segment) else {
             return error.into();
         };
         let is_sealed = self

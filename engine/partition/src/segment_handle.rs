@@ -56,7 +56,7 @@ impl SegmentHandle<'_> {
         state.log.segment_verified(self.no);
         state.update_last_stable();
         if let Some(range) = range {
-            state.lost.on_repair(range.start, range.end);
+            state.lost.on_repair(range);
         }
     }
 
@@ -103,7 +103,7 @@ impl SegmentHandle<'_> {
     /// See [`CleanError`].
     pub fn begin_compacted_repair(self) -> Result<SegmentWriter, CleanError> {
         let state = self.partition.lock();
-        state.check_online()?;
+        state.check_writable()?;
         state.log.repair_output(self.no)
     }
 

@@ -18,14 +18,23 @@ pub(crate) struct SuspectSegments {
     /// Segments whose header was unreadable when the log was opened. They are not served.
     broken: Vec<SegmentNo>,
     is_active_corrupt: bool,
-    /// The offset and the byte limit of the last failed read for a follower.
-    unreadable_at: Option<(Offset, usize)>,
+    last_failed_read: Option<FailedRead>,
+}
+
+/// A read for a follower that has failed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FailedRead {
+    pub(crate) offset: Offset,
+    pub(crate) bytes_max: usize,
 }
 
 impl SuspectSegments {
     /// Records which of the `segments` of a newly opened log are broken.
     pub(crate) fn on_open(&mut self, segments: impl Iterator<Item = SegmentInfo>) {
-        self.broken = segments.filter(|it| it.broken).map(|it| it.no).collect();
+        self.broken = segments
+            .filter(|segment| segment.broken)
+            .map(|segment| segment.no)
+            .collect();
     }
 
     pub(crate) fn take_broken(&mut self) -> Vec<SegmentNo> {
@@ -65,13 +74,14 @@ impl SuspectSegments {
     /// Records that a read for a follower failed at `offset`. Returns whether to log that: the
     /// follower's retries are not logged.
     pub(crate) fn on_failed_replica_read(&mut self, offset: Offset, bytes_max: usize) -> bool {
-        let previous = self.unreadable_at.replace((offset, bytes_max));
-        previous.is_none_or(|(at, _)| at != offset)
+        let previous = self
+            .last_failed_read
+            .replace(FailedRead { offset, bytes_max });
+        previous.is_none_or(|previous| previous.offset != offset)
     }
 
-    /// The offset and the byte limit of the last failed read for a follower.
-    pub(crate) fn unreadable_at(&self) -> Option<(Offset, usize)> {
-        self.unreadable_at
+    pub(crate) fn last_failed_read(&self) -> Option<FailedRead> {
+        self.last_failed_read
     }
 }
 

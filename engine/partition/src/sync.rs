@@ -1,7 +1,7 @@
 //! Makes appended records durable.
 //!
 //! ```text
-//!  start_sync --> continue_sync --+--> journal write (`group_commit`) --+--> on_synced
+//!  start_sync --> begin_next_sync --+--> journal write (`group_commit`) --+--> on_synced
 //!                      ^          +--> sync job with its own fsyncs ----+        |
 //!                      +------------------- more to sync ------------------------+
 //! ```
@@ -36,7 +36,7 @@ impl Partition {
     /// longer full. An idle partition has no later sync that would, and compaction waits for it.
     pub fn retry_stalled_sync(&self) {
         let mut state = self.lock();
-        if state.log.lacks_space_for_start() && state.check_writable().is_ok() {
+        if state.log.lacks_space_for_start() && state.check_may_rewrite().is_ok() {
             self.runtime.mark("partition.meta-retried");
             state.log.publish_start();
             state.start_sync();
@@ -51,11 +51,11 @@ impl Partition {
     /// Waits until everything appended so far is durable, or the disk failed.
     pub async fn sync_now(&self) {
         self.flush();
-        self.syncs_ended().await;
+        self.await_sync_idle().await;
     }
 
     /// Waits until no sync or flush is running.
-    async fn syncs_ended(&self) {
+    async fn await_sync_idle(&self) {
         let Some(ended) = self.lock().sync.wait() else {
             return;
         };
@@ -75,7 +75,7 @@ impl Partition {
         if self.lock().sync.is_running() {
             self.runtime.mark("partition.deletion-waited");
         }
-        self.syncs_ended().await;
+        self.await_sync_idle().await;
     }
 
     /// Runs one sync job, if one is due.
@@ -92,11 +92,11 @@ impl Partition {
             Ok(done) => {
                 state.log.finish_sync(done);
                 state.on_synced();
-                state.continue_sync();
+                state.begin_next_sync();
             }
             Err(failure) => {
                 state.sync.stop();
-                state.sync_failed(failure);
+                state.on_sync_failure(failure);
             }
         }
     }
@@ -125,12 +125,12 @@ impl ReplicaState {
     /// Starts syncing unless a sync is running, so that everything appended so far gets synced.
     pub(crate) fn start_sync(&mut self) {
         if self.sync.request() {
-            self.continue_sync();
+            self.begin_next_sync();
         }
     }
 
     /// Begins the next sync, or stops syncing if none is due.
-    pub(crate) fn continue_sync(&mut self) {
+    pub(crate) fn begin_next_sync(&mut self) {
         if let Some(group_commit) = &self.config.group_commit
             && self.lifecycle.is_online()
             && self.log.may_commit()
@@ -163,7 +163,7 @@ impl ReplicaState {
         if self.lifecycle.is_online()
             && let Some(failure) = self.log.failure().cloned()
         {
-            self.disk_failed(failure);
+            self.on_disk_failure(failure);
         }
         job
     }

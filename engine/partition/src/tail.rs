@@ -70,7 +70,7 @@ impl TailCache {
     }
 
     fn mark_used(&mut self, from: Offset) {
-        self.used_from = Some(self.used_from.map_or(from, |it| it.min(from)));
+        self.used_from = Some(self.used_from.map_or(from, |used| used.min(from)));
     }
 
     /// Caches the batch that was just appended, evicting this partition's oldest batches if the
@@ -149,11 +149,13 @@ impl TailCache {
     /// Returns about `bytes_max` bytes of the batches that end after `from`, for the packer, which does not
     /// count as a reader.
     pub(crate) fn peek(&self, from: Offset, bytes_max: usize) -> Vec<EncodedBatch> {
-        let at = self.batches.partition_point(|it| it.end_offset <= from);
+        let at = self
+            .batches
+            .partition_point(|batch| batch.end_offset <= from);
         let mut len = 0;
-        let batches = self.batches.range(at..).take_while(|it| {
-            len += it.wire.len();
-            len - it.wire.len() < bytes_max
+        let batches = self.batches.range(at..).take_while(|batch| {
+            len += batch.wire.len();
+            len - batch.wire.len() < bytes_max
         });
         batches.cloned().collect()
     }

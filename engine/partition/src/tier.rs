@@ -41,19 +41,19 @@ impl Partition {
     /// # Errors
     /// [`CleanError`] if the disk fails or takes too long.
     pub async fn await_synced(&self, end: Offset) -> Result<(), CleanError> {
-        self.await_log(|state| Ok(state.log.synced() >= end)).await
+        self.sync_until(|state| Ok(state.log.synced() >= end)).await
     }
 
-    /// Whether this replica was elected in `wanted`, and waits for [`Partition::lead_with_producers`].
-    pub fn awaits_tier_producers(&self, wanted: &PartitionState) -> bool {
-        self.lock().is_elected_but_idle(wanted)
+    /// Whether this replica was elected in `metadata`, and waits for [`Partition::lead_with_producers`].
+    pub fn awaits_tier_producers(&self, metadata: &PartitionState) -> bool {
+        self.lock().is_elected_but_idle(metadata)
     }
 
     /// Installs the producer `snapshot` from the end of the tier, if there is one, and becomes the leader.
-    pub fn lead_with_producers(&self, wanted: &PartitionState, snapshot: Option<Bytes>) {
+    pub fn lead_with_producers(&self, metadata: &PartitionState, snapshot: Option<Bytes>) {
         {
             let mut state = self.lock();
-            if !state.is_elected_but_idle(wanted) {
+            if !state.is_elected_but_idle(metadata) {
                 return;
             }
             if let Some(snapshot) = snapshot
@@ -66,17 +66,17 @@ impl Partition {
                 self.runtime.mark("partition.producers-from-tier");
             }
         }
-        self.apply_partition_state(wanted, None);
+        self.apply_partition_state(metadata, None);
     }
 }
 
 impl ReplicaState {
     /// Restarts a log that is shorter than `tier`, or diverges from it, at the end of the tier.
     /// Returns false if that failed, so that this replica must not lead.
-    pub(crate) fn continue_from_tier(&mut self, tier: &Tier, wanted: &PartitionState) -> bool {
+    pub(crate) fn continue_from_tier(&mut self, tier: &Tier, metadata: &PartitionState) -> bool {
         let (end, own_end) = (tier.log.end, self.log.end());
         let own_epoch = self.log.epochs().epoch_at(Offset(end.0.saturating_sub(1)));
-        let diverges = self.unclean > tier.extended_in
+        let diverges = self.unclean_epoch > tier.extended_in
             && own_epoch
                 .zip(tier.log.last_epoch())
                 .is_some_and(|(own, last)| own != last);
@@ -100,7 +100,7 @@ impl ReplicaState {
             self.name()
         );
         // The broker has run on another data directory, and the tier may lack these records.
-        let is_only_copy = wanted.replicas.len() == 1 && self.log.start() < own_end;
+        let is_only_copy = metadata.replicas.len() == 1 && self.log.start() < own_end;
         let is_reset = self.truncate_fully_and_start_at(end);
         if is_reset && is_only_copy {
             self.log.keep_discarded_segments();
@@ -114,16 +114,16 @@ impl ReplicaState {
     }
 
     /// Whether only `tier` has the producer state, without which a retried batch would be stored again.
-    pub(crate) fn needs_producers_of(&self, tier: &Tier, wanted: &PartitionState) -> bool {
+    pub(crate) fn needs_producers_of(&self, tier: &Tier, metadata: &PartitionState) -> bool {
         self.log.producers().missing_from().is_some()
             && self.log.end() == tier.log.end
             && !tier.log.is_empty()
-            && wanted.isr_and_elr().count() == 1
+            && metadata.isr_and_elr().count() == 1
     }
 
-    fn is_elected_but_idle(&self, wanted: &PartitionState) -> bool {
-        wanted.leader == Some(self.me)
-            && wanted.leader_epoch == self.epoch
+    fn is_elected_but_idle(&self, metadata: &PartitionState) -> bool {
+        metadata.leader == Some(self.me)
+            && metadata.leader_epoch == self.epoch
             && matches!(self.role, Role::Following(None))
             && self.log.producers().missing_from().is_some()
             && !self.lifecycle.is_deleted()

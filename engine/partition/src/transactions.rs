@@ -28,7 +28,8 @@ impl Verification {
         let mut state = self.partition.lock();
         // A deposed coordinator does not know that its successor has ended the transaction.
         let entry = state.log.producers().get(self.producer.id);
-        let is_deposed = entry.is_some_and(|it| it.coordinator_epoch > sequence.coordinator_epoch);
+        let is_deposed =
+            entry.is_some_and(|entry| entry.coordinator_epoch > sequence.coordinator_epoch);
         if is_deposed
             || !state
                 .verifications
@@ -101,7 +102,7 @@ impl Partition {
         if fence.is_some_and(|epoch| epoch != state.epoch) {
             return Err(ProduceError::NotLeader);
         }
-        state.may_append(Acks::All)?;
+        state.check_may_append(Acks::All)?;
         self.runtime
             .observe(|| Observation::Marker(self.key(), end));
         let (producer, sequence) = (end.producer.id, end.sequence);

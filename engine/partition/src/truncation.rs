@@ -31,12 +31,12 @@ impl ReplicaState {
         let now_ms = self.runtime.wall_ms();
         // After a restart the high watermark is unknown, but the metadata still records the unclean
         // election.
-        let why = if self.began_uncleanly() {
+        let why = if self.follows_unclean_election() {
             "records are lost unless another replica has them (unclean leader election)"
         } else {
             "the records were not committed and the new leader does not have them"
         };
-        let cut = if to < committed {
+        let result = if to < committed {
             // Readers may have the committed records memory-mapped, so no file may be shortened.
             self.runtime.mark("replica.lost-committed");
             log_replica!(
@@ -50,7 +50,7 @@ impl ReplicaState {
         } else {
             self.log.truncate_to(to, now_ms)
         };
-        match cut {
+        match result {
             Ok(new_end) => {
                 self.runtime.mark("replica.truncated");
                 if new_end < end {
@@ -70,7 +70,7 @@ impl ReplicaState {
                 self.start_sync();
                 self.notify_subscribers();
             }
-            Err(error) => self.truncation_failed(&error),
+            Err(error) => self.on_truncation_error(&error),
         }
     }
 
@@ -94,15 +94,15 @@ impl ReplicaState {
                 true
             }
             Err(error) => {
-                self.truncation_failed(&error);
+                self.on_truncation_error(&error);
                 false
             }
         }
     }
 
-    pub(crate) fn truncation_failed(&mut self, error: &LogError) {
+    pub(crate) fn on_truncation_error(&mut self, error: &LogError) {
         match self.log.failure().cloned() {
-            Some(failure) => self.disk_failed(failure),
+            Some(failure) => self.on_disk_failure(failure),
             // Retried after a sync, or once there is space.
             None => {
                 log_replica!(warn, self, "{}: truncation deferred: {error}", self.name());

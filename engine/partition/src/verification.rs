@@ -21,7 +21,13 @@ pub(crate) struct Verifications {
     /// The requests in flight, each with the latest transaction that a marker has ended since.
     pending: BTreeMap<(ProducerId, u64), Option<TransactionSequence>>,
     /// The coordinator has the partition in these transactions, so each will get a marker.
-    verified: BTreeMap<ProducerId, (ProducerEpoch, TransactionSequence)>,
+    verified: BTreeMap<ProducerId, Verified>,
+}
+
+#[derive(Debug)]
+struct Verified {
+    epoch: ProducerEpoch,
+    sequence: TransactionSequence,
 }
 
 impl Verifications {
@@ -48,15 +54,16 @@ impl Verifications {
         let is_current = ended.is_some_and(|ended| ended < Some(sequence))
             && !self.is_superseded(producer.id, sequence);
         if is_current {
+            let epoch = producer.epoch;
             self.verified
-                .insert(producer.id, (producer.epoch, sequence));
+                .insert(producer.id, Verified { epoch, sequence });
         }
         is_current
     }
 
     pub(crate) fn is_verified(&self, producer: ProducerIdAndEpoch) -> bool {
         let verified = self.verified.get(&producer.id);
-        verified.is_some_and(|(epoch, _)| *epoch == producer.epoch)
+        verified.is_some_and(|verified| verified.epoch == producer.epoch)
     }
 
     /// Whether a later transaction of `producer` than `sequence` has been verified.
@@ -66,7 +73,7 @@ impl Verifications {
         sequence: TransactionSequence,
     ) -> bool {
         let verified = self.verified.get(&producer);
-        verified.is_some_and(|(_, current)| sequence < *current)
+        verified.is_some_and(|verified| sequence < verified.sequence)
     }
 
     /// Records that a marker has ended the transaction `sequence` of `producer`.

@@ -238,7 +238,7 @@ impl LeaderState {
     pub fn may_have_diverged_successor(&self, high_watermark: Offset) -> bool {
         let mut successors = (self.maximal_isr()).chain(self.isr_state.eligible.iter().copied());
         high_watermark <= self.epoch_start_offset
-            && successors.any(|it| it != self.me && !self.followers.contains_key(&it))
+            && successors.any(|broker| broker != self.me && !self.followers.contains_key(&broker))
     }
 
     /// Computes the high watermark. Returns `None` while under min ISR, or while a member of the
@@ -398,7 +398,7 @@ impl LeaderState {
             || self
                 .followers
                 .get(&broker)
-                .is_some_and(|it| it.offsets.end >= end)
+                .is_some_and(|follower| follower.offsets.end >= end)
     }
 
     /// Whether `broker` is due to leave the ISR, but a pending change that keeps it must complete first.

@@ -128,20 +128,23 @@ fn batches_larger_than_the_read_buffer_are_compacted() {
         format!("a={value}"),
     ];
     write_segment(&mut world, &batches.each_ref().map(String::as_str));
-    assert_eq!(world.clean(0).map(|it| it.stats.records_after), Some(3));
+    assert_eq!(
+        world.clean(0).map(|report| report.stats.records_after),
+        Some(3)
+    );
     world.check(0, "large batches");
 }
 
 #[test]
 fn the_dirty_ratio_and_both_lags_decide_when_a_pass_is_due() {
     let mut world = World::new(1, 1, 1 << 20);
-    world.configure(|it| (it.lag_ms_min, it.dirty_ppm_min) = (10_000, 500_000));
+    world.configure(|config| (config.lag_ms_min, config.dirty_ppm_min) = (10_000, 500_000));
     write_segment(&mut world, &["a=1", "b=1", "c=1", "d=1"]);
     assert_eq!(world.clean(0), None, "too young");
     world.advance(Duration::from_secs(10));
     assert!(world.clean(0).is_some());
     write_segment(&mut world, &["a=2"]);
-    world.configure(|it| it.lag_ms_max = Some(30_000));
+    world.configure(|config| config.lag_ms_max = Some(30_000));
     world.advance(Duration::from_secs(20));
     assert_eq!(world.clean(0), None, "mostly clean");
     world.advance(Duration::from_secs(10));
@@ -220,7 +223,7 @@ fn a_read_of_one_byte_from_any_offset_reaches_the_next_record() {
         };
         let batch = StoredBatch::parse(&bytes, Position(0), seed).expect("valid");
         assert_eq!(
-            batch.map(|it| it.head.first_offset.0),
+            batch.map(|batch| batch.head.first_offset.0),
             Some(expected),
             "from {from}"
         );

@@ -42,7 +42,7 @@ fn one_write_commits_the_batches_of_all_partitions() {
     assert!(
         partitions
             .iter()
-            .all(|it| it.offsets().high_watermark == Offset(1))
+            .all(|partition| partition.offsets().high_watermark == Offset(1))
     );
     // The first commit in a file follows two writes of the manifest.
     assert_eq!(rt.sim_disk().counts().syncs - before, 3);

@@ -155,7 +155,7 @@ fn replicas_agree_on_every_key_under_random_schedules() {
             let records = world.consume(at);
             assert_eq!(records, world.consume(0), "seed {seed}");
             assert!(
-                records.iter().all(|it| it.2.is_some()),
+                records.iter().all(|(_, _, value)| value.is_some()),
                 "seed {seed}: {records:?}"
             );
             missed += world.replicas[at].rt.marked("replica.missed-tombstones");

@@ -335,14 +335,14 @@ impl World {
                     rest = &rest[batch.bytes.len()..];
                     let (facts, base) = (&batch.head.facts, batch.head.base_offset());
                     let id = facts.producer.map(|producer| producer.id);
-                    let has_begun = |it: &highwater_log::AbortedTransaction| {
-                        Some(it.producer) == id && it.first_offset <= base
+                    let has_begun = |transaction: &highwater_log::AbortedTransaction| {
+                        Some(transaction.producer) == id && transaction.first_offset <= base
                     };
                     if facts
                         .marker
-                        .is_some_and(|it| it.outcome == TransactionOutcome::Abort)
+                        .is_some_and(|marker| marker.outcome == TransactionOutcome::Abort)
                     {
-                        aborted.retain(|it| !has_begun(it));
+                        aborted.retain(|transaction| !has_begun(transaction));
                     }
                     let is_transactional = facts.transactional_producer().is_some();
                     if facts.kind != BatchKind::Records
