@@ -1,4 +1,10 @@
 //! The produce path: appends batches and acknowledges them once they are committed.
+//!
+//! ```text
+//!  append --> page cache --> sync (`sync`) --> followers fetch (`leader`) --> `high_watermark`
+//!     |                                                                            |
+//!     +--> delayed produce (`delayed_produce`) <-------------- completes ----------+
+//! ```
 
 use bytes::Bytes;
 use highwater_log::{Log, LogError};
@@ -8,7 +14,6 @@ use highwater_runtime::{DiskError, DiskErrorKind, Observation};
 use highwater_types::{Offset, plant};
 
 use crate::replica_state::ReplicaState;
-use crate::role::Role;
 use crate::{AckError, Partition, ProduceError, Status};
 
 /// Kafka's batch attribute for `LogAppendTime`.
@@ -80,8 +85,8 @@ impl Partition {
         self.append_if(batch, original, acks, now_ms, &mut |_| true)
     }
 
-    /// Like [`Partition::append`], if `is_admitted` holds under the partition lock. Once it has become
-    /// false, the log end offset is therefore above every batch that it has admitted.
+    /// Like [`Partition::append`], but only if `is_admitted` returns true. It is called under the
+    /// partition lock, so once it returns false, all admitted batches are below the log end offset.
     ///
     /// # Errors
     /// Also [`ProduceError::NotLeader`] if the batch is not admitted.
@@ -117,17 +122,9 @@ impl Partition {
         state.transfer.on_append(acks, log_end);
         let end_offset = appended.end;
         let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
-        // A duplicate is acknowledged only once its original is committed.
-        let own = state.local_offsets().counted(state.config.fsync);
         plant!("ack-before-replicas" => let acks = if acks == Acks::All { Acks::None } else { acks });
-        let ack = match acks {
-            Acks::None => Ack::Done,
-
-            Acks::Leader if end_offset <= own => Ack::Done,
-            Acks::Leader => Ack::Wait(state.delayed_produces.acks_leader.wait_for(end_offset)),
-            Acks::All if end_offset <= state.offsets.high_watermark => Ack::Done,
-            Acks::All => Ack::Wait(state.delayed_produces.acks_all.wait_for(end_offset)),
-        };
+        // A duplicate is acknowledged only once its original is committed.
+        let ack = state.acknowledge(acks, end_offset);
         Ok(Appended {
             base_offset: appended.base,
             end_offset,
@@ -176,11 +173,7 @@ impl Partition {
             });
         }
         state.after_append(bytes);
-        let ack = if end <= state.offsets.high_watermark {
-            Ack::Done
-        } else {
-            Ack::Wait(state.delayed_produces.acks_all.wait_for(end))
-        };
+        let ack = state.acknowledge(Acks::All, end);
         Ok(AppendedBatches {
             base_offset: before,
             ack,
@@ -189,6 +182,32 @@ impl Partition {
 }
 
 impl ReplicaState {
+    /// Checks that the partition can accept a produce with `acks`.
+    pub(crate) fn check_may_append(&self, acks: Acks) -> Result<(), ProduceError> {
+        match self.lifecycle.status() {
+            Status::Online => {}
+            Status::Offline(why) => return Err(ProduceError::Offline(why.clone())),
+            Status::Deleted => return Err(ProduceError::Offline("it was deleted".to_owned())),
+        }
+        if !self.role.is_leader() || !self.lifecycle.is_writable() {
+            return Err(ProduceError::NotLeader);
+        }
+        if acks != Acks::All {
+            return Ok(());
+        }
+        if let Some(in_sync) = self.isr_size_under_min() {
+            // Rejected before the append, so nothing is written (NOT_ENOUGH_REPLICAS).
+            let min = self.config.min_in_sync;
+            return Err(ProduceError::NotEnoughReplicas { in_sync, min });
+        }
+        let produces = &self.delayed_produces;
+        if produces.has_failed_uncommitted(self.offsets.high_watermark, self.log.end()) {
+            // The produce would probably time out: another broker may already be the leader.
+            return Err(ProduceError::NotLeader);
+        }
+        Ok(())
+    }
+
     /// Appends `batch` to the log, and `original` to the tail cache.
     pub(crate) fn append_to_log(
         &mut self,
@@ -230,6 +249,42 @@ impl ReplicaState {
         Ok(appended)
     }
 
+    /// Accounts for `bytes` appended, then starts a sync or advances the high watermark directly.
+    fn after_append(&mut self, bytes: u64) {
+        let end = self.log.end();
+        self.offsets.appended(end);
+        self.append_sizes.push(end, bytes);
+        let needs_sync = self.config.fsync;
+        plant!("ack-waits-for-periodic-flush" => let needs_sync = false);
+        if needs_sync {
+            self.start_sync();
+        } else {
+            self.advance_high_watermark();
+        }
+        self.notify_subscribers();
+    }
+
+    /// Acknowledges the batch that ends at `end` if `acks` is met, or else adds a delayed produce.
+    #[inline]
+    fn acknowledge(&mut self, acks: Acks, end: Offset) -> Ack {
+        let (reached, queue) = match acks {
+            Acks::None => return Ack::Done,
+            Acks::Leader => (
+                self.local_offsets().counted(self.config.fsync),
+                &mut self.delayed_produces.acks_leader,
+            ),
+            Acks::All => (
+                self.offsets.high_watermark,
+                &mut self.delayed_produces.acks_all,
+            ),
+        };
+        if end <= reached {
+            Ack::Done
+        } else {
+            Ack::Wait(queue.wait_for(end))
+        }
+    }
+
     /// Rolls back a partial [`Partition::append_all`] by truncating to `before`. No reader has seen
     /// the batches, because the lock was held. If truncation fails, the partition goes offline and
     /// recovers from disk.
@@ -255,46 +310,5 @@ impl ReplicaState {
         if let Some(failure) = self.log.failure().cloned() {
             self.on_disk_failure(failure);
         }
-    }
-
-    /// Accounts for `bytes` appended, then starts a sync or advances the high watermark directly.
-    fn after_append(&mut self, bytes: u64) {
-        let end = self.log.end();
-        self.offsets.appended(end);
-        self.append_sizes.push(end, bytes);
-        let needs_sync = self.config.fsync;
-        plant!("ack-waits-for-periodic-flush" => let needs_sync = false);
-        if needs_sync {
-            self.start_sync();
-        } else {
-            self.advance_high_watermark();
-        }
-        self.notify_subscribers();
-    }
-
-    /// Checks that the partition can accept a produce with `acks`.
-    pub(crate) fn check_may_append(&self, acks: Acks) -> Result<(), ProduceError> {
-        match self.lifecycle.status() {
-            Status::Online => {}
-            Status::Offline(why) => return Err(ProduceError::Offline(why.clone())),
-            Status::Deleted => return Err(ProduceError::Offline("it was deleted".to_owned())),
-        }
-        if !matches!(self.role, Role::Leading(_)) || !self.lifecycle.is_writable() {
-            return Err(ProduceError::NotLeader);
-        }
-        if acks != Acks::All {
-            return Ok(());
-        }
-        if let Some(in_sync) = self.isr_size_under_min() {
-            // Rejected before the append, so nothing is written (NOT_ENOUGH_REPLICAS).
-            let min = self.config.min_in_sync;
-            return Err(ProduceError::NotEnoughReplicas { in_sync, min });
-        }
-        let produces = &self.delayed_produces;
-        if produces.has_failed_uncommitted(self.offsets.high_watermark, self.log.end()) {
-            // The produce would probably time out: another broker may already be the leader.
-            return Err(ProduceError::NotLeader);
-        }
-        Ok(())
     }
 }

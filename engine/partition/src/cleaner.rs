@@ -1,18 +1,14 @@
-//! Runs a cleaning pass on a partition: reads and writes on the compute pool, and takes the
-//! partition lock only between segments (ADR 23).
+//! Decides when and how far a compacted log is cleaned, and swaps in rewritten segments (ADR 23).
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use highwater_log::{
-    CleanError, CleanLimits, CleanerPass, CleanerStats, GroupRewrite, RewrittenSegment, SegmentId,
-    SwapReason,
-};
-use highwater_runtime::{DiskError, DiskErrorKind, WriteClass};
+use highwater_log::{CleanError, CleanLimits, CleanerStats, RewrittenSegment, SwapReason};
+use highwater_runtime::{DiskError, DiskErrorKind, Runtime, WriteClass};
 use highwater_types::{Offset, plant};
 
 use crate::Partition;
+use crate::cleaning_job::CleaningJob;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
@@ -74,159 +70,11 @@ impl Partition {
             })
         };
         let Some(pass) = pass else { return Ok(None) };
-        let result = self.run_pass(pass).await;
+        let result = async { CleaningJob::map_keys(self, pass).await?.run().await }.await;
         if let Err(CleanError::Read(error)) = &result {
             self.lock().on_read_error(error.clone());
         }
         result.map(Some)
-    }
-
-    async fn run_pass(&self, pass: CleanerPass) -> Result<PassReport, CleanError> {
-        let pass = Arc::new(self.map_keys(pass).await?);
-        // A merged file may not fit where those of its segments do, one after the other.
-        let split = |group: Vec<SegmentId>| {
-            let fits = self.has_space_for_rewrite(group.iter().map(|segment| segment.len).sum());
-            let parts = group.chunks(if fits { group.len() } else { 1 });
-            Vec::from_iter(parts.map(<[SegmentId]>::to_vec))
-        };
-        let groups = Vec::from_iter(pass.groups().into_iter().flat_map(split));
-        let inputs = groups.iter().flatten();
-        let mut report = PassReport {
-            dirty: pass.dirty(),
-            before: SegmentTotals {
-                count: inputs.clone().count(),
-                len: inputs.map(|input| input.len).sum(),
-            },
-            after: SegmentTotals {
-                count: groups.len(),
-                len: 0,
-            },
-            stats: CleanerStats::default(),
-        };
-        for group in groups {
-            let (stats, len) = self.clean_group(&pass, &group).await?;
-            report.stats.add(&stats);
-            report.after.len += len;
-            self.await_packed(group[group.len() - 1].end).await;
-        }
-        self.sync_until(|state| {
-            // The cache holds aborted batches, which are not listed as such below `clean`.
-            state.tail.trim(pass.dirty().end);
-            state.log.finish_cleaning(&pass, &report.stats)
-        })
-        .await?;
-        let mut state = self.lock();
-        state.update_clean_offsets();
-        state.notify_subscribers();
-        self.runtime.mark("cleaner.pass");
-        Ok(report)
-    }
-
-    async fn map_keys(&self, mut pass: CleanerPass) -> Result<CleanerPass, CleanError> {
-        let planned = pass.dirty();
-        for id in pass.groups().into_iter().flatten() {
-            if id.end <= planned.start || id.start.max(planned.start) >= pass.dirty().end {
-                continue;
-            }
-            let mut input = self.lock().log.open_input(&pass, id)?;
-            let mut is_done = false;
-            while !is_done {
-                self.lock().check_may_rewrite()?;
-                let step = move || (pass.map_step(&mut input), pass, input);
-                let result;
-                (result, pass, input) = self.runtime.compute(step).await;
-                is_done = result?;
-            }
-        }
-        if pass.dirty() != planned {
-            self.runtime.mark("cleaner.map-full");
-        }
-        Ok(pass)
-    }
-
-    /// Merges the segments `group` into one clean segment. Returns its counts and its length.
-    async fn clean_group(
-        &self,
-        pass: &Arc<CleanerPass>,
-        group: &[SegmentId],
-    ) -> Result<(CleanerStats, u64), CleanError> {
-        if let [only] = group {
-            let probe = self.rewrite(pass, *only, GroupRewrite::new(None)).await?;
-            if !probe.has_changes {
-                self.runtime.mark("cleaner.segment-unchanged");
-                return Ok((probe.stats, only.len));
-            }
-        }
-        if !self.has_space_for_rewrite(group.iter().map(|segment| segment.len).sum()) {
-            let mut measured = GroupRewrite::measuring();
-            for id in group {
-                measured = self.rewrite(pass, *id, measured).await?;
-            }
-            if !self.has_space_for_rewrite(measured.measured_len()) {
-                self.runtime.mark("cleaner.lacks-space");
-                return Err(self.lock().no_space());
-            }
-        }
-        let writer = {
-            // Under the lock, because the directory of a deleted partition may get a new owner.
-            let state = self.lock();
-            state.check_may_rewrite()?;
-            state.log.cleaner_output(group)?
-        };
-        let mut output = GroupRewrite::new(Some(writer));
-        for id in group {
-            output = self.rewrite(pass, *id, output).await?;
-        }
-        let (stats, writer) = (output.stats, output.writer.expect("it was set above"));
-        let new = writer.finish().await?;
-        let (len, purges) = (new.file_len(), stats.purged > Offset::ZERO);
-        self.swap(new, SwapReason::Cleaning, |state| {
-            if purges && state.cleaning.is_paused() {
-                Err(CleanError::Changed)
-            } else {
-                state.log.prepare_swap(pass, &stats)
-            }
-        })
-        .await?;
-        self.runtime.mark("cleaner.swapped");
-        if group.len() > 1 {
-            self.runtime.mark("cleaner.segments-merged");
-        }
-        if purges {
-            self.runtime.mark("cleaner.tombstone-removed");
-        }
-        Ok((stats, len))
-    }
-
-    /// Whether packing or compaction may write `len` more bytes.
-    pub(crate) fn has_space_for_rewrite(&self, len: u64) -> bool {
-        self.runtime
-            .disk()
-            .volume()
-            .admits(WriteClass::Cleanup, len)
-    }
-
-    /// Filters the segment `id` into `output`.
-    async fn rewrite(
-        &self,
-        pass: &Arc<CleanerPass>,
-        id: SegmentId,
-        mut output: GroupRewrite,
-    ) -> Result<GroupRewrite, CleanError> {
-        let mut input = self.lock().log.open_input(pass, id)?;
-        loop {
-            self.lock().check_may_rewrite()?;
-            let pass = Arc::clone(pass);
-            let step = move || (pass.rewrite_step(&mut input, &mut output), input, output);
-            let result;
-            (result, input, output) = self.runtime.compute(step).await;
-            if result? {
-                return Ok(output);
-            }
-            if let Some(writer) = &mut output.writer {
-                writer.sync_if_due().await?;
-            }
-        }
     }
 
     /// Swaps `new` in, under the same lock as a call of `prepare` that returns true.
@@ -280,7 +128,7 @@ impl ReplicaState {
             stable,
             committed,
             replicas,
-            is_replicated: self.has_other_replicas(),
+            is_replicated: self.role.has_other_replicas(),
             now_ms: self.runtime.wall_ms(),
         })
     }
@@ -308,4 +156,9 @@ impl ReplicaState {
             kind: DiskErrorKind::Full,
         })
     }
+}
+
+/// Whether packing or compaction may write `len` more bytes.
+pub(crate) fn has_space_for_rewrite(runtime: &Runtime, len: u64) -> bool {
+    runtime.disk().volume().admits(WriteClass::Cleanup, len)
 }

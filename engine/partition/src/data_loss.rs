@@ -1,4 +1,5 @@
-//! Handles records that the disk lost although they were fsynced.
+//! Handles lost records: reports those of an unclean election, and restores those that the disk lost
+//! although they were fsynced.
 //!
 //! ```text
 //!  missing at startup --> in a sealed segment: repaired from another replica (see `scrub`)
@@ -9,12 +10,13 @@
 //! still have the head (see the broker's `report_data_loss`).
 
 use highwater_log::RecoveryReport;
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_metadata::PartitionState;
+use highwater_runtime::{error, warn};
+use highwater_types::{LeaderEpoch, Offset, ProducerId};
 
 use crate::Partition;
 use crate::lost_ranges::LostRanges;
 use crate::replica_state::ReplicaState;
-use crate::role::Role;
 
 /// What a replica has lost and not restored yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +41,7 @@ impl Partition {
     pub fn data_loss(&self) -> DataLoss {
         let state = self.lock();
         let lacks_producers = state.log.producers().missing_from().is_some();
-        let has_resigned = matches!(state.role, Role::Resigned { .. });
+        let has_resigned = state.role.is_resigned();
         DataLoss {
             has_lost_head: state.lost.head(state.log.start()).is_some(),
             lacks_producers,
@@ -60,6 +62,58 @@ impl Partition {
 }
 
 impl ReplicaState {
+    /// Logs what an unclean election loses. `is_copying` is set if the log holds compacted batches
+    /// whose newer values it had not fetched yet.
+    pub(crate) fn report_unclean_election(&self, metadata: &PartitionState, is_copying: bool) {
+        // Above the high watermark, this log may have other records than those that were committed.
+        let end = self.offsets.high_watermark.min(self.log.end());
+        self.runtime.mark("partition.leads-uncleanly");
+        let earlier = if is_copying {
+            ", and so may all earlier values of their keys, which compaction had removed"
+        } else {
+            ""
+        };
+        let (epoch, unclean) = (metadata.leader_epoch, metadata.unclean);
+        if unclean < epoch {
+            return warn!(
+                self.runtime,
+                topic = %self.name().topic,
+                partition = self.name().partition,
+                epoch = epoch.0,
+                "partition {}: became leader in epoch {epoch}; the earlier unclean leader election \
+                 in epoch {unclean} may have lost acknowledged records from offset {end} on",
+                self.name()
+            );
+        }
+        error!(
+            self.runtime,
+            topic = %self.name().topic,
+            partition = self.name().partition,
+            epoch = epoch.0,
+            "partition {}: became leader in epoch {epoch} with no ISR or ELR member available \
+             (unclean leader election): acknowledged records from offset {end} on may be \
+             lost{earlier}",
+            self.name()
+        );
+    }
+
+    /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
+    /// their producers continue with their next sequence number (KAFKA-15591).
+    pub(crate) fn report_unsynced_loss(&mut self, end: Offset) {
+        self.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
+        log_replica!(
+            error,
+            self,
+            "partition {}: lost records from offset {end} on that were acknowledged from memory",
+            self.name()
+        );
+    }
+
+    /// Whether the newest unclean leader election came after the newest epoch in this log.
+    pub(crate) fn follows_unclean_election(&self) -> bool {
+        self.unclean_epoch > self.log.epochs().newest().unwrap_or_default()
+    }
+
     /// Queues the segment with the lost records for repair from another replica. Later records are
     /// kept, because the cluster may rely on this replica for them.
     ///
@@ -69,12 +123,12 @@ impl ReplicaState {
         let Some(first_lost) = self.lost.first() else {
             return;
         };
-        if matches!(self.role, Role::Leading(_)) {
+        if self.role.is_leader() {
             // No better replica is available, so this log is authoritative from now on.
             self.lost = LostRanges::default();
             self.log.accept_head_loss();
             let start = self.log.start();
-            if first_lost < start && self.has_other_replicas() {
+            if first_lost < start && self.role.has_other_replicas() {
                 self.runtime.mark("partition.leads-without-head");
                 log_replica!(
                     error,

@@ -37,7 +37,7 @@ impl Partition {
                 Status::Offline(why) => return Err(OffsetError::Offline(why.clone())),
                 Status::Deleted => return Err(OffsetError::Deleted),
             }
-            if !matches!(state.role, Role::Leading(_)) {
+            if !state.role.is_leader() {
                 return Err(OffsetError::NotLeader);
             }
             let offsets = state.offsets;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use highwater_log::{Log, LogError, OpenOptions};
 use highwater_runtime::{DiskError, error};
+use highwater_types::Offset;
 
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
@@ -48,12 +49,7 @@ impl Partition {
         state
             .lifecycle
             .set_offline(ReopenError::NoSpace.to_string());
-        let partition = state.partition();
-        drop(state);
-        self.runtime.spawn(
-            "partition-recovery",
-            async move { partition.recover().await },
-        );
+        state.spawn_recovery();
     }
 
     /// Retries with backoff until the log is reopened. Batches that are not durable are rewritten.
@@ -92,24 +88,7 @@ impl Partition {
             }
             let restored = restored.map_err(|error| LogError::Disk(error).into());
             match restored.and_then(|()| state.reopen()) {
-                Ok(()) => {
-                    self.runtime.mark("partition.recovered");
-                    state.lifecycle.set_online();
-                    state.accept_producer_loss();
-                    state.update_last_stable();
-                    if let Role::Resigned { send_at, .. } = &mut state.role {
-                        *send_at = Duration::ZERO;
-                    }
-                    // A sync that completed while the partition was offline did not advance the
-                    // high watermark, and there may be no further sync.
-                    state.advance_high_watermark();
-                    state.tail.clear();
-                    state.delayed_fetches.wake();
-                    state.notify_subscribers();
-                    state.start_sync();
-                    state.repair_lost_range();
-                    return;
-                }
+                Ok(()) => return state.go_online(),
                 Err(error) => state.lifecycle.set_offline(error.to_string()),
             }
         }
@@ -137,11 +116,13 @@ impl ReplicaState {
             self.log_failure(&why);
         }
         self.take_offline(why);
+        self.spawn_recovery();
+    }
+
+    fn spawn_recovery(&self) {
         let partition = self.partition();
-        self.runtime.spawn(
-            "partition-recovery",
-            async move { partition.recover().await },
-        );
+        let recovery = async move { partition.recover().await };
+        self.runtime.spawn("partition-recovery", recovery);
     }
 
     pub(crate) fn on_unknown_format(&mut self, error: &DiskError) {
@@ -172,6 +153,25 @@ impl ReplicaState {
         }
     }
 
+    /// Resumes appends and replication after the log was reopened.
+    fn go_online(&mut self) {
+        self.runtime.mark("partition.recovered");
+        self.lifecycle.set_online();
+        self.accept_producer_loss();
+        self.update_last_stable();
+        if let Role::Resigned { send_at, .. } = &mut self.role {
+            *send_at = Duration::ZERO;
+        }
+        // A sync that completed while the partition was offline did not advance the
+        // high watermark, and there may be no further sync.
+        self.advance_high_watermark();
+        self.tail.clear();
+        self.delayed_fetches.wake();
+        self.notify_subscribers();
+        self.start_sync();
+        self.repair_lost_range();
+    }
+
     /// Reopens the log. Recovery starts from the last position known to be durable.
     fn reopen(&mut self) -> Result<(), ReopenError> {
         let options = OpenOptions {
@@ -196,12 +196,12 @@ impl ReplicaState {
         if report.no_space {
             return Err(ReopenError::NoSpace);
         }
-        let (start, end, old_end) = (log.start(), log.end(), self.log.end());
+        let old_end = self.log.end();
         log.set_journal(self.config.journal());
         log.inherit_from(&self.log);
         self.log = log;
         self.suspects.on_open(self.log.segments());
-        if matches!(self.role, Role::Leading(_))
+        if self.role.is_leader()
             && let Err(error) = self.log.become_leader(self.epoch)
         {
             // Only records from a newer leader could cause this, and a sole replica has none.
@@ -213,14 +213,21 @@ impl ReplicaState {
             );
         }
         self.lost.record(&report);
+        self.adopt_recovered_offsets(old_end);
+        Ok(())
+    }
+
+    /// Updates the watermarks after the log, which ended at `old_end`, was reopened.
+    fn adopt_recovered_offsets(&mut self, old_end: Offset) {
+        let (start, end) = (self.log.start(), self.log.end());
         let committed = self.offsets.high_watermark;
-        if !matches!(&self.role, Role::Leading(leader_state) if leader_state.is_sole_replica()) {
+        if !self.role.is_leader() || self.role.has_other_replicas() {
             // Other replicas have whatever this one lost. Adopt the recovered offsets and refetch
             // the rest.
             self.lost.refetch_to(old_end);
             self.offsets.truncate(start, end);
             self.append_sizes.truncate(end);
-            return Ok(());
+            return;
         }
         // The log start offset that clients have seen may not have been durable, so restore it.
         let start = self.log.delete_before(self.offsets.start.min(end));
@@ -237,6 +244,5 @@ impl ReplicaState {
             self.sync.block_reads_until(may_be_committed.then_some(end));
         }
         self.offsets.check();
-        Ok(())
     }
 }

@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_log::ReplicaError;
-use highwater_replication::truncation_offset;
 use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary, plant};
 
 use crate::Partition;
 use crate::replica_state::ReplicaState;
-use crate::role::Role;
 
 /// The backoff before a follower refetches records that it could not append.
 pub(crate) const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
@@ -25,7 +23,7 @@ impl Partition {
     /// The leader takes a position as proof that this replica's diverged records cannot return.
     pub fn position(&self) -> Option<ReplicaPosition> {
         let state = self.lock();
-        if !matches!(state.role, Role::Following(Some(_))) || !state.lifecycle.is_online() {
+        if state.role.followed_leader().is_none() || !state.lifecycle.is_online() {
             return None;
         }
         if state.log.has_unsynced_producers() || state.log.has_unsynced_truncation() {
@@ -72,7 +70,7 @@ impl Partition {
         let mut state = self.lock();
         let is_current = state.epoch == epoch;
         plant!("stale-fetch-accepted" => let is_current = true);
-        let is_following = matches!(state.role, Role::Following(Some(_))) && is_current;
+        let is_following = state.role.followed_leader().is_some() && is_current;
         if !is_following || !state.lifecycle.is_writable() {
             if state.epoch > epoch {
                 self.runtime.mark("replica.stale-response");
@@ -106,12 +104,7 @@ impl Partition {
                     state.notify_subscribers();
                 }
             }
-            FetchResult::Diverged(leader) => {
-                let own = state.log.end_offset_for(leader.epoch);
-                let to = truncation_offset(leader, own, state.log.end());
-                plant!("committed-never-truncated" => let to = to.max(state.offsets.high_watermark));
-                state.truncate(to);
-            }
+            FetchResult::Diverged(leader) => state.handle_divergence(leader),
             FetchResult::OutOfRange { start, end } => state.handle_out_of_range(start, end),
             FetchResult::Producers(page) => state.install_producers(&page),
             FetchResult::Restart {

@@ -9,7 +9,7 @@ use highwater_types::{Offset, plant};
 
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
-use crate::{DelayedFetch, Isolation};
+use crate::{DelayedFetch, Isolation, Offsets};
 
 impl ReplicaState {
     /// Advances the high watermark as far as the replicas allow, and completes delayed produces.
@@ -29,6 +29,7 @@ impl ReplicaState {
         plant!("min-isr-ignored" => let min = 1);
         let committed = leader_state.committed(own, fsync, min, (self.config.lag_max, now));
         plant!("leader-commits-alone" => let committed = Some(own.counted(fsync)));
+        // Transaction markers wait for fsyncs whatever the durability.
         let markers = &mut self.delayed_produces.markers;
         if !markers.is_empty()
             && let Some(synced) = leader_state.committed(own, true, min, (self.config.lag_max, now))
@@ -43,7 +44,7 @@ impl ReplicaState {
         }
     }
 
-    /// Advances the high watermark to `to`, completes delayed produces and wakes delayed fetches.
+    /// Sets the high watermark to `to` if that is higher, completes delayed produces and wakes delayed fetches.
     pub(crate) fn set_high_watermark(&mut self, to: Offset) {
         let before = self.offsets;
         if !self.offsets.committed(to) {
@@ -54,7 +55,17 @@ impl ReplicaState {
             self.delayed_fetches.wake();
         }
         self.delayed_produces.acks_all.complete_through(to, &Ok(()));
-        let is_plain =
+        self.wake_delayed_fetches(before);
+        self.notify_subscribers();
+    }
+
+    /// Counts the records that have become readable since the watermarks were `before` towards the
+    /// `fetch.min.bytes` of each delayed fetch.
+    #[inline]
+    fn wake_delayed_fetches(&mut self, before: Offsets) {
+        let to = self.offsets.high_watermark;
+        // Without open transactions, both isolation levels gain the same bytes.
+        let is_all_stable =
             before.last_stable == before.high_watermark && self.offsets.last_stable == to;
         // Recovered records have no byte counts, so committing them wakes every delayed fetch.
         let is_recovered = self.append_sizes.is_empty();
@@ -63,18 +74,17 @@ impl ReplicaState {
             let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
             let fetches = &self.delayed_fetches;
             fetches.at(Isolation::ReadUncommitted).for_each(add_bytes);
-            if is_plain {
+            if is_all_stable {
                 fetches.at(Isolation::ReadCommitted).for_each(add_bytes);
             }
         } else if is_recovered {
             self.delayed_fetches.wake();
         }
-        if !is_plain && self.offsets.last_stable > before.last_stable {
+        if !is_all_stable && self.offsets.last_stable > before.last_stable {
             // The number of bytes that became stable is unknown.
             let fetches = self.delayed_fetches.at(Isolation::ReadCommitted);
             fetches.for_each(DelayedFetch::wake);
         }
-        self.notify_subscribers();
     }
 
     /// Recomputes the last stable offset after the high watermark or the log changed other than by
@@ -91,6 +101,8 @@ impl ReplicaState {
     /// Whether the high watermark is still below the start of this leader's epoch, so that a
     /// previous leader may have committed more (KIP-207).
     pub(crate) fn is_high_watermark_stale(&self) -> bool {
-        matches!(&self.role, Role::Leading(leader) if !leader.is_sole_replica() && self.offsets.high_watermark < leader.epoch_start_offset())
+        self.role.leader_state().is_some_and(|leader| {
+            !leader.is_sole_replica() && self.offsets.high_watermark < leader.epoch_start_offset()
+        })
     }
 }

@@ -128,9 +128,7 @@ impl Partition {
 impl ReplicaState {
     /// The size of the ISR, if this broker is the leader and the partition is under min ISR.
     pub(crate) fn isr_size_under_min(&self) -> Option<usize> {
-        let Role::Leading(leader) = &self.role else {
-            return None;
-        };
+        let leader = self.role.leader_state()?;
         let is_under = leader.is_under_min_isr(self.config.min_in_sync);
         is_under.then(|| leader.isr_state().in_sync.len())
     }
@@ -138,8 +136,7 @@ impl ReplicaState {
     /// Rates the oldest sync or follower prefetch in progress against `lag_max`, if another ISR
     /// member could lead.
     fn disk_health(&mut self, now: Duration) -> DiskHealth {
-        let has_successor =
-            matches!(&self.role, Role::Leading(leader) if leader.isr_state().in_sync.len() > 1);
+        let has_successor = self.role.is_leader() && self.role.has_other_isr_members();
         let limit = has_successor.then_some(self.config.lag_max);
         self.sync
             .disk_health(self.followers.oldest_prefetch(), limit, now)

@@ -1,6 +1,7 @@
 //! The leader side of replication: tracks follower positions and serves follower fetches.
 
 use bytes::Bytes;
+use highwater_log::ReadError;
 use highwater_replication::ReplicaOffsets;
 use highwater_types::{BrokerId, FetchResult, Offset, ReplicaPosition, plant};
 
@@ -59,7 +60,7 @@ impl Partition {
         is_outside_isr && position.end >= state.offsets.high_watermark
     }
 
-    /// Serves a fetch from follower `follower` at `position`, with up to about `bytes_max` bytes of
+    /// Serves a fetch from `follower` at `position`, with up to about `bytes_max` bytes of
     /// records. Returns `None` if the follower is up to date or cannot be served yet; subscribers
     /// are notified when that changes.
     pub fn read_for_follower(
@@ -116,14 +117,7 @@ impl Partition {
             match state.log.replica_read(position.end, bytes_max) {
                 Ok(slice) => (slice.segment, slice.bytes),
                 Err(error) => {
-                    if state
-                        .suspects
-                        .on_failed_replica_read(position.end, bytes_max)
-                    {
-                        let name = self.name();
-                        log_replica!(error, state, "{name}: read for a follower failed: {error}");
-                    }
-                    state.on_read_error(error);
+                    state.on_follower_read_error(error, position.end, bytes_max);
                     return Some(FetchResult::Unavailable);
                 }
             }
@@ -190,6 +184,14 @@ impl ReplicaState {
             state.notify_subscribers();
         });
         false
+    }
+
+    fn on_follower_read_error(&mut self, error: ReadError, from: Offset, bytes_max: usize) {
+        if self.suspects.on_failed_replica_read(from, bytes_max) {
+            let name = self.name();
+            log_replica!(error, self, "{name}: read for a follower failed: {error}");
+        }
+        self.on_read_error(error);
     }
 
     /// Whether the follower's log at `position` has not diverged: this log has the follower's

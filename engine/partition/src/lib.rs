@@ -25,6 +25,7 @@ macro_rules! log_replica {
 mod append;
 mod append_sizes;
 mod cleaner;
+mod cleaning_job;
 mod compaction;
 mod data_loss;
 mod delayed_fetch;

@@ -10,6 +10,7 @@ use highwater_metadata::settings::{Compression, TopicSettings};
 use highwater_runtime::Pool;
 use highwater_types::{Offset, plant};
 
+use crate::cleaner::has_space_for_rewrite;
 use crate::replica_state::ReplicaState;
 use crate::{Partition, Pressure};
 
@@ -228,7 +229,7 @@ impl Partition {
                     self.runtime.mark("packed.declined");
                     return Ok(None);
                 }
-                if !self.has_space_for_rewrite(packer.remaining_len()) {
+                if !has_space_for_rewrite(&self.runtime, packer.remaining_len()) {
                     self.runtime.mark("packed.lacks-space");
                     return Err(state.no_space());
                 }

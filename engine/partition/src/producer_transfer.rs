@@ -11,7 +11,6 @@ use highwater_types::{Knob, ProducerPage, ReplicaPosition, plant};
 
 use crate::follower::REFETCH_BACKOFF;
 use crate::replica_state::ReplicaState;
-use crate::role::Role;
 
 /// The producers in one page, which then takes at most 4.2 MB.
 const PAGE_PRODUCERS_MAX: Knob<usize> = Knob::new("partition.producer.page.count", 20_000);
@@ -43,7 +42,7 @@ impl ReplicaState {
 
     /// Continues with the producer state that is left, if this replica leads.
     pub(crate) fn accept_producer_loss(&mut self) {
-        if !matches!(self.role, Role::Leading(_)) || self.log.producers().missing_from().is_none() {
+        if !self.role.is_leader() || self.log.producers().missing_from().is_none() {
             return;
         }
         self.log.accept_producer_loss();

@@ -4,7 +4,6 @@ use highwater_types::{LeaderEpoch, Offset, ProducerId, plant};
 
 use crate::Partition;
 use crate::replica_state::ReplicaState;
-use crate::role::Role;
 
 impl Partition {
     /// Frees the part of the tail cache that was unused since the last call. Also forgets which bytes
@@ -30,7 +29,7 @@ impl Partition {
             return;
         }
         state.log.limit_deadlines(now_ms);
-        let corrupt = state.suspects.take_active_corrupt() && state.has_other_replicas();
+        let corrupt = state.suspects.take_active_corrupt() && state.role.has_other_replicas();
         if corrupt {
             let no = state.log.local().active_segment().no;
             if state.log.roll(now_ms).is_ok_and(|rolled| rolled) {
@@ -42,7 +41,7 @@ impl Partition {
             }
         }
         // Otherwise followers roll at the same offsets as the leader.
-        let may_roll = may_roll && matches!(state.role, Role::Leading(_));
+        let may_roll = may_roll && state.role.is_leader();
         if !may_roll
             || state
                 .log
@@ -82,7 +81,7 @@ impl Partition {
             .due_below_start(now_ms)
             .is_some_and(|due_ms| due_ms <= now_ms);
         // Followers roll only where the leader did.
-        let must_roll = matches!(state.role, Role::Leading(_))
+        let must_roll = state.role.is_leader()
             && state.log.start() == state.log.end()
             && state.log.local().active_segment().start < state.log.end();
         if must_roll {
@@ -118,7 +117,7 @@ impl Partition {
     pub fn roll_at_size(&self, segment_bytes: u64) {
         let mut state = self.lock();
         if state.lifecycle.is_writable()
-            && matches!(state.role, Role::Leading(_))
+            && state.role.is_leader()
             && state
                 .log
                 .segments()
@@ -141,7 +140,7 @@ impl Partition {
     /// broker leads in `epoch`. Returns the new offset if it has changed.
     pub fn delete_segments_before(&self, to: Offset, epoch: LeaderEpoch) -> Option<Offset> {
         let mut state = self.lock();
-        let is_leader = matches!(state.role, Role::Leading(_)) && state.epoch == epoch;
+        let is_leader = state.role.is_leader() && state.epoch == epoch;
         if !is_leader || !state.lifecycle.is_writable() {
             return None;
         }

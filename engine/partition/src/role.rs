@@ -15,7 +15,7 @@ use std::time::Duration;
 use highwater_log::Log;
 use highwater_metadata::PartitionState;
 use highwater_replication::{IsrState, LeaderState};
-use highwater_runtime::{error, warn};
+use highwater_runtime::{Runtime, error};
 use highwater_types::{BrokerId, LeaderEpoch, Offset, ProducerId, Tier, plant};
 
 use crate::replica_state::ReplicaState;
@@ -43,6 +43,49 @@ pub(crate) enum Role {
     Following(Option<BrokerId>),
 }
 
+impl Role {
+    pub(crate) fn is_leader(&self) -> bool {
+        matches!(self, Self::Leading(_))
+    }
+
+    pub(crate) fn is_resigned(&self) -> bool {
+        matches!(self, Self::Resigned { .. })
+    }
+
+    pub(crate) fn leader_state(&self) -> Option<&LeaderState> {
+        match self {
+            Self::Leading(leader) => Some(leader),
+            Self::Idle | Self::Resigned { .. } | Self::Following(_) => None,
+        }
+    }
+
+    /// The leader that this broker fetches from.
+    pub(crate) fn followed_leader(&self) -> Option<BrokerId> {
+        match self {
+            Self::Following(leader) => *leader,
+            Self::Idle | Self::Leading(_) | Self::Resigned { .. } => None,
+        }
+    }
+
+    /// Whether the partition has replicas on other brokers.
+    pub(crate) fn has_other_replicas(&self) -> bool {
+        match self {
+            Self::Leading(leader_state) => !leader_state.is_sole_replica(),
+            Self::Following(_) | Self::Resigned { .. } => true,
+            Self::Idle => false,
+        }
+    }
+
+    /// Whether another ISR member could lead instead of this broker. Always true on a follower.
+    pub(crate) fn has_other_isr_members(&self) -> bool {
+        match self {
+            Self::Leading(leader) => leader.isr_state().in_sync.len() > 1,
+            Self::Following(_) => true,
+            Self::Idle | Self::Resigned { .. } => false,
+        }
+    }
+}
+
 /// A replica's place in the replica set of its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Membership {
@@ -60,21 +103,33 @@ pub struct Membership {
 /// is still offline. No other replica was available, and every resignation bumps the leader epoch.
 const RESIGN_AGAIN_PAUSE: Duration = Duration::from_secs(10);
 
+/// What has preceded this replica's election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Election {
+    /// The replica has not resigned.
+    Regular,
+    /// The replica has resigned, and the controller has elected it again.
+    AfterResignation,
+    /// The replica has resigned, and was elected after a period without a leader, in which the
+    /// controller compared the logs of the replicas.
+    AfterLogComparison,
+}
+
 impl Partition {
-    /// Applies the partition state `metadata` from the metadata, becoming leader or follower as
-    /// needed. A state with an older leader epoch is ignored. `tier` is the partition's tier, from
-    /// metadata that is no older than `metadata`.
+    /// Applies the partition's committed `metadata`, becoming leader or follower as needed. A state
+    /// with an older leader epoch is ignored. `tier` is the partition's tier, from the same metadata
+    /// image or a newer one.
     pub fn apply_partition_state(&self, metadata: &PartitionState, tier: Option<&Arc<Tier>>) {
         let mut state = self.lock();
         if state.lifecycle.is_deleted() {
             return;
         }
-        let leads = metadata.leader == Some(state.me);
-        let known = !matches!(state.role, Role::Idle);
-        if known && metadata.leader_epoch < state.epoch {
+        let is_elected = metadata.leader == Some(state.me);
+        let has_role = !matches!(state.role, Role::Idle);
+        if has_role && metadata.leader_epoch < state.epoch {
             return;
         }
-        let same_epoch = known && metadata.leader_epoch == state.epoch;
+        let is_same_epoch = has_role && metadata.leader_epoch == state.epoch;
         state.unclean_epoch = metadata.unclean;
         state.is_in_sync = metadata.in_sync.contains(&state.me);
         if state.is_in_sync {
@@ -85,26 +140,27 @@ impl Partition {
             // any sequence from an unknown producer (KAFKA-15591).
             state.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
         }
-        if leads {
-            state.count_leader_change(metadata, same_epoch);
+        if is_elected {
+            state.count_leader_change(metadata, is_same_epoch);
         }
         match &mut state.role {
-            Role::Leading(leader_state) if same_epoch => {
+            Role::Leading(leader_state) if is_same_epoch => {
                 let before = leader_state.isr_state().in_sync.clone();
                 leader_state.update_isr_state(isr_state(metadata));
-                self.mark_isr_change(&before, &leader_state.isr_state().in_sync);
+                mark_isr_change(&self.runtime, &before, &leader_state.isr_state().in_sync);
                 state.advance_high_watermark();
                 state.update_clean_offsets();
             }
             Role::Resigned {
                 partition_epoch, ..
-            } if same_epoch => *partition_epoch = metadata.partition_epoch,
-            Role::Following(leader) if same_epoch && !leads => *leader = metadata.leader,
-            _ if leads => match tier {
+            } if is_same_epoch => *partition_epoch = metadata.partition_epoch,
+            Role::Following(leader) if is_same_epoch && !is_elected => *leader = metadata.leader,
+            _ if is_elected => match tier {
                 Some(tier) if !state.continue_from_tier(tier, metadata) => {
                     state.decline_leadership(metadata)
                 }
                 Some(tier) if state.needs_producers_of(tier, metadata) => {
+                    // Becomes the leader in `Partition::lead_with_producers`.
                     state.become_follower(metadata);
                     state.role = Role::Following(None);
                 }
@@ -113,18 +169,6 @@ impl Partition {
             _ => state.become_follower(metadata),
         }
         state.notify_subscribers();
-    }
-
-    /// Records a coverage mark when the ISR shrinks or expands while this broker is the leader.
-    fn mark_isr_change(&self, before: &[BrokerId], now: &[BrokerId]) {
-        let result =
-            |one: &[BrokerId], other: &[BrokerId]| other.iter().any(|id| !one.contains(id));
-        if result(now, before) {
-            self.runtime.mark("isr.shrunk");
-        }
-        if result(before, now) {
-            self.runtime.mark("isr.expanded");
-        }
     }
 
     /// Resigns from leader epoch `epoch`, which the controller has ended although the local
@@ -142,41 +186,91 @@ impl Partition {
         let state = self.lock();
         Membership {
             is_in_sync: state.is_in_sync,
-            followed_leader: match state.role {
-                Role::Following(leader) => leader,
-                Role::Idle | Role::Leading(_) | Role::Resigned { .. } => None,
-            },
-            has_other_replicas: state.has_other_replicas(),
-            has_other_isr_members: match &state.role {
-                Role::Leading(leader) => leader.isr_state().in_sync.len() > 1,
-                Role::Following(_) => true,
-                Role::Idle | Role::Resigned { .. } => false,
-            },
+            followed_leader: state.role.followed_leader(),
+            has_other_replicas: state.role.has_other_replicas(),
+            has_other_isr_members: state.role.has_other_isr_members(),
         }
     }
 
     /// Runs `read` on the leader state under the partition lock; `None` if this broker is not the
     /// leader.
     pub fn with_leader_state<T>(&self, read: impl FnOnce(&LeaderState) -> T) -> Option<T> {
-        match &self.lock().role {
-            Role::Leading(leader_state) => Some(read(leader_state)),
-            Role::Idle | Role::Resigned { .. } | Role::Following(_) => None,
-        }
+        self.lock().role.leader_state().map(read)
     }
 
     /// Whether this broker leads the partition.
     pub fn is_leader(&self) -> bool {
-        matches!(self.lock().role, Role::Leading(_))
+        self.lock().role.is_leader()
     }
 }
 
 impl ReplicaState {
+    /// Kafka: `makeLeader`.
     fn become_leader(&mut self, metadata: &PartitionState) {
         let (epoch, end) = (metadata.leader_epoch, self.log.end());
-        let lacks_committed = self.follows_unclean_election();
+        // Recording the epoch changes both of these.
+        let is_unclean = self.follows_unclean_election();
         let is_copying = end < self.log.compaction().end();
+        if !self.record_epoch(metadata, is_unclean) {
+            return self.decline_leadership(metadata);
+        }
+        if is_unclean {
+            self.report_unclean_election(metadata, is_copying);
+        }
+        self.epoch = epoch;
+        self.delayed_produces.forget_failed();
+        self.cleaning.reset();
+        self.verifications.clear();
+        self.followers.on_election(self.runtime.mono());
+        let was_log_compared = std::mem::take(&mut self.lost.awaits_log_comparison);
+        let election = if self.role.is_resigned() {
+            Election::AfterResignation
+        } else if was_log_compared {
+            Election::AfterLogComparison
+        } else {
+            Election::Regular
+        };
+        let now = self.runtime.mono();
+        let epoch_start = end;
+        plant!("isr-expands-too-early" => let epoch_start = Offset::ZERO);
+        let leader_state = LeaderState::new(
+            (self.me, self.incarnation),
+            isr_state(metadata),
+            epoch_start,
+            now,
+        );
+        if leader_state.is_sole_replica() {
+            self.commit_as_sole_replica();
+        } else {
+            self.sync.block_reads_until(None);
+            self.runtime.mark(match self.role {
+                Role::Following(Some(_)) => "partition.taken-over",
+                // This broker knows of no immediately preceding leader.
+                _ => "partition.leads",
+            });
+            if self.offsets.high_watermark < end {
+                // These records may already be committed: a follower's high watermark lags the
+                // leader's.
+                self.runtime.mark("partition.leads-uncommitted");
+            }
+        }
+        self.role = Role::Leading(leader_state);
+        self.resign_if_unfit(metadata, election, now);
+        self.accept_producer_loss();
+        self.repair_lost_range();
+        self.tail.clear();
+        self.delayed_fetches.wake();
+        if self.lifecycle.is_online() {
+            self.start_sync();
+        }
+        self.advance_high_watermark();
+    }
+
+    /// Starts the leader epoch of `metadata` in the log. Returns false if the log has a newer one.
+    fn record_epoch(&mut self, metadata: &PartitionState, is_unclean: bool) -> bool {
+        let epoch = metadata.leader_epoch;
         // The epoch of an unclean election must survive a restart: see `follows_unclean_election`.
-        let record_epoch = if metadata.replicas.len() == 1 && !lacks_committed {
+        let record_epoch = if metadata.replicas.len() == 1 && !is_unclean {
             Log::become_sole_leader
         } else {
             Log::become_leader
@@ -194,74 +288,51 @@ impl ReplicaState {
                 "partition {}: cannot become leader: {error}",
                 self.name()
             );
-            return self.decline_leadership(metadata);
+            return false;
         }
-        if lacks_committed {
-            // Above the high watermark, this log may have other records than those that were committed.
-            let committed_end = self.offsets.high_watermark.min(end);
-            self.report_unclean_election(metadata, committed_end, is_copying);
-        }
-        self.epoch = epoch;
-        self.delayed_produces.forget_failed();
-        self.cleaning.reset();
-        self.verifications.clear();
-        self.followers.on_election(self.runtime.mono());
-        let had_resigned = matches!(self.role, Role::Resigned { .. });
-        let is_reelected = std::mem::take(&mut self.lost.awaits_log_comparison) || had_resigned;
-        let now = self.runtime.mono();
-        let began_at = end;
-        plant!("isr-expands-too-early" => let began_at = Offset::ZERO);
-        let leader_state = LeaderState::new(
-            (self.me, self.incarnation),
-            isr_state(metadata),
-            began_at,
-            now,
-        );
-        if leader_state.is_sole_replica() {
-            let committed = if self.config.fsync {
-                self.log.synced().max(self.log.start())
-            } else {
-                end
-            };
-            // This also completes delayed produces that waited for replicas since removed.
-            self.set_high_watermark(committed.min(end));
-            // Recovered records must be synced before any read is served, because a previous
-            // incarnation may have served them.
-            let behind = self.offsets.high_watermark < end;
-            self.sync
-                .block_reads_until((self.config.fsync && behind).then_some(end));
+        true
+    }
+
+    /// Sets the high watermark of a new leader that has no followers to wait for.
+    fn commit_as_sole_replica(&mut self) {
+        let end = self.log.end();
+        let committed = if self.config.fsync {
+            self.log.synced().max(self.log.start())
         } else {
-            self.sync.block_reads_until(None);
-            self.runtime.mark(match self.role {
-                Role::Following(Some(_)) => "partition.taken-over",
-                // This broker knows of no immediately preceding leader.
-                _ => "partition.leads",
-            });
-            if self.offsets.high_watermark < end {
-                // These records may already be committed: a follower's high watermark lags the
-                // leader's.
-                self.runtime.mark("partition.leads-uncommitted");
-            }
-        }
-        self.role = Role::Leading(leader_state);
+            end
+        };
+        // This also completes delayed produces that waited for replicas since removed.
+        self.set_high_watermark(committed.min(end));
+        // Recovered records must be synced before any read is served, because a previous
+        // incarnation may have served them.
+        let has_unsynced = self.offsets.high_watermark < end;
+        self.sync
+            .block_reads_until((self.config.fsync && has_unsynced).then_some(end));
+    }
+
+    /// Makes a new leader resign if its disk is offline, or if another replica may have data that it
+    /// has lost.
+    fn resign_if_unfit(&mut self, metadata: &PartitionState, election: Election, now: Duration) {
         if self.lifecycle.is_offline() {
             // The disk is still offline: another replica must lead, or this one in a newer epoch.
             let is_last = metadata.in_sync.len() == 1 && metadata.eligible.is_empty();
-            let send_at = match had_resigned {
-                _ if is_last => Duration::MAX,
-                true => now + RESIGN_AGAIN_PAUSE,
-                false => now,
+            let send_at = if is_last {
+                Duration::MAX
+            } else if election == Election::AfterResignation {
+                now + RESIGN_AGAIN_PAUSE
+            } else {
+                now
             };
             self.resign(send_at);
         } else if self.log.producers().missing_from().is_some()
             && metadata.isr_and_elr().count() > 1
         {
-            // The broker reports this replica's loss: see `must_leave_isr`. The resignation is sent
+            // The broker reports this replica's loss: see `DataLoss`. The resignation is sent
             // only if the other members have left in the meantime.
             self.resign(now + RESIGN_AGAIN_PAUSE);
         } else if self.has_lost_records()
             && metadata.in_sync.len() + metadata.eligible.len() > 1
-            && (!is_reelected || !self.config.fsync)
+            && (election == Election::Regular || !self.config.fsync)
         {
             // Another replica has the records that this disk lost, so it should lead and this
             // broker should fetch from it. If this broker had resigned and was re-elected, either
@@ -271,16 +342,8 @@ impl ReplicaState {
             // return.
             self.resign(now);
         } else if self.has_lost_records() && !self.config.fsync {
-            self.report_unsynced_loss(end);
+            self.report_unsynced_loss(self.log.end());
         }
-        self.accept_producer_loss();
-        self.repair_lost_range();
-        self.tail.clear();
-        self.delayed_fetches.wake();
-        if self.lifecycle.is_online() {
-            self.start_sync();
-        }
-        self.advance_high_watermark();
     }
 
     /// Asks the controller for another election, without having led in this epoch.
@@ -292,57 +355,14 @@ impl ReplicaState {
         };
     }
 
-    /// Logs what an unclean election loses, if the log is known to be committed up to `end`.
-    /// `is_copying` is set if the log holds compacted batches whose newer values it had not fetched yet.
-    fn report_unclean_election(&self, metadata: &PartitionState, end: Offset, is_copying: bool) {
-        self.runtime.mark("partition.leads-uncleanly");
-        let earlier = if is_copying {
-            ", and so may all earlier values of their keys, which compaction had removed"
-        } else {
-            ""
-        };
-        let (epoch, unclean) = (metadata.leader_epoch, metadata.unclean);
-        if unclean < epoch {
-            return warn!(
-                self.runtime,
-                topic = %self.name().topic,
-                partition = self.name().partition,
-                epoch = epoch.0,
-                "partition {}: became leader in epoch {epoch}; the earlier unclean leader election \
-                 in epoch {unclean} may have lost acknowledged records from offset {end} on",
-                self.name()
-            );
-        }
-        error!(
-            self.runtime,
-            topic = %self.name().topic,
-            partition = self.name().partition,
-            epoch = epoch.0,
-            "partition {}: became leader in epoch {epoch} with no ISR or ELR member available \
-             (unclean leader election): acknowledged records from offset {end} on may be \
-             lost{earlier}",
-            self.name()
-        );
-    }
-
-    /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
-    /// their producers continue with their next sequence number (KAFKA-15591).
-    pub(crate) fn report_unsynced_loss(&mut self, end: Offset) {
-        self.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
-        log_replica!(
-            error,
-            self,
-            "partition {}: lost records from offset {end} on that were acknowledged from memory",
-            self.name()
-        );
-    }
-
+    /// Keeps the log as it is: the leader's first fetch response tells whether to truncate. Kafka:
+    /// `makeFollower`.
     fn become_follower(&mut self, metadata: &PartitionState) {
-        if matches!(self.role, Role::Leading(_)) {
+        if self.role.is_leader() {
             self.runtime.mark("partition.deposed");
         }
-        self.lost.awaits_log_comparison |= matches!(self.role, Role::Resigned { .. })
-            && metadata.awaits_log_end_of(self.me, self.incarnation);
+        self.lost.awaits_log_comparison |=
+            self.role.is_resigned() && metadata.awaits_log_end_of(self.me, self.incarnation);
         self.lost.awaits_log_comparison &= metadata.leader.is_none();
         self.epoch = metadata.leader_epoch;
         self.role = Role::Following(metadata.leader);
@@ -377,20 +397,6 @@ impl ReplicaState {
             self.notify_subscribers();
         }
     }
-
-    /// Whether the newest unclean leader election came after the newest epoch in this log.
-    pub(crate) fn follows_unclean_election(&self) -> bool {
-        self.unclean_epoch > self.log.epochs().newest().unwrap_or_default()
-    }
-
-    /// Whether the partition has replicas on other brokers.
-    pub(crate) fn has_other_replicas(&self) -> bool {
-        match &self.role {
-            Role::Leading(leader_state) => !leader_state.is_sole_replica(),
-            Role::Following(_) | Role::Resigned { .. } => true,
-            Role::Idle => false,
-        }
-    }
 }
 
 fn isr_state(state: &PartitionState) -> IsrState {
@@ -402,5 +408,15 @@ fn isr_state(state: &PartitionState) -> IsrState {
         original_replica_count: state.original_replica_count(),
         in_sync: state.in_sync.clone(),
         eligible,
+    }
+}
+
+/// Records a coverage mark if the ISR has shrunk or expanded.
+fn mark_isr_change(runtime: &Runtime, before: &[BrokerId], after: &[BrokerId]) {
+    if before.iter().any(|broker| !after.contains(broker)) {
+        runtime.mark("isr.shrunk");
+    }
+    if after.iter().any(|broker| !before.contains(broker)) {
+        runtime.mark("isr.expanded");
     }
 }

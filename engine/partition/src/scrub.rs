@@ -11,7 +11,6 @@ use highwater_runtime::DiskErrorKind;
 use highwater_types::{LeaderEpoch, Offset, SealedSegment, SegmentNo};
 
 use crate::replica_state::ReplicaState;
-use crate::role::Role;
 use crate::suspect_segments::FailedRead;
 use crate::{OffsetError, Partition};
 
@@ -33,8 +32,7 @@ impl Partition {
     /// leader may have different records there.
     pub fn unreported_segments(&self, known: &[SealedSegment]) -> Option<UnreportedSegments> {
         let state = self.lock();
-        let leads =
-            matches!(&state.role, Role::Leading(leader_state) if !leader_state.is_sole_replica());
+        let leads = state.role.is_leader() && state.role.has_other_replicas();
         if !leads || !state.lifecycle.is_online() {
             return None;
         }
@@ -82,7 +80,7 @@ impl Partition {
     #[must_use]
     pub fn unreplicable_offset(&self) -> Option<Offset> {
         let state = self.lock();
-        let leads = matches!(state.role, Role::Leading(_)) && state.lifecycle.is_online();
+        let leads = state.role.is_leader() && state.lifecycle.is_online();
         let FailedRead { offset, bytes_max } =
             state.suspects.last_failed_read().filter(|_| leads)?;
         let is_uncommitted = offset >= state.offsets.high_watermark && offset < state.log.end();
@@ -151,12 +149,12 @@ impl ReplicaState {
             self.suspect(segment);
         } else {
             self.suspects.mark_active_corrupt();
-            if !is_disk && !self.has_other_replicas() {
+            if !is_disk && !self.role.has_other_replicas() {
                 // Nothing can repair it, so it is not rolled. Health checks report it.
                 self.suspects.queue(segment);
             }
         }
-        if self.has_other_replicas() && !is_disk {
+        if self.role.has_other_replicas() && !is_disk {
             OffsetError::Corrupt(error)
         } else {
             error.into()

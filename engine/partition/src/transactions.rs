@@ -9,7 +9,6 @@ use highwater_runtime::Observation;
 use highwater_types::{EndTransaction, ProducerIdAndEpoch, TransactionSequence, plant};
 
 use crate::replica_state::ReplicaState;
-use crate::role::Role;
 use crate::{Ack, Acks, EpochFence, Partition, ProduceError};
 
 /// A request to the transaction coordinator that is in flight. Dropping it abandons the request.
@@ -70,7 +69,7 @@ impl Partition {
         producer: ProducerIdAndEpoch,
     ) -> Option<Verification> {
         let mut state = self.lock();
-        if !matches!(state.role, Role::Leading(_)) || !state.needs_verification(producer) {
+        if !state.role.is_leader() || !state.needs_verification(producer) {
             return None;
         }
         Some(Verification {

@@ -5,13 +5,23 @@
 //! fetches again only after the truncation is fsynced, so a crash cannot bring the records back.
 
 use highwater_log::LogError;
-use highwater_types::{Offset, plant};
+use highwater_replication::truncation_offset;
+use highwater_types::{EpochEnd, Offset, plant};
 
 use crate::Offsets;
 use crate::follower::REFETCH_BACKOFF;
 use crate::replica_state::ReplicaState;
 
 impl ReplicaState {
+    /// Truncates after the leader has responded with the end of its largest epoch that is not above
+    /// this log's last one. If that is not the common prefix yet, the next fetch diverges again.
+    pub(crate) fn handle_divergence(&mut self, leader: EpochEnd) {
+        let own = self.log.end_offset_for(leader.epoch);
+        let to = truncation_offset(leader, own, self.log.end());
+        plant!("committed-never-truncated" => let to = to.max(self.offsets.high_watermark));
+        self.truncate(to);
+    }
+
     /// Moves the log end into the leader's range of offsets, `[start, end]`.
     pub(crate) fn handle_out_of_range(&mut self, start: Offset, end: Offset) {
         let own = self.log.end();
