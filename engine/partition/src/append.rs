@@ -107,13 +107,7 @@ impl Partition {
             return Err(ProduceError::NotLeader);
         }
         state.check_verified(batch.facts())?;
-        plant!("producer-epoch-ignored" => if batch.facts().transactional_producer().is_none()
-            && let Some(producer) = batch.facts().producer
-            && let Some(entry) = state.log.producers().get(producer.id)
-        {
-            let epoch = entry.epoch.max(producer.epoch);
-            batch.set_producer(highwater_record::Producer { epoch, ..producer });
-        });
+        plant!("producer-epoch-ignored" => raise_producer_epoch(batch, &state.log));
         let appended = state.append_to_log(batch, original, now_ms)?;
         if !appended.duplicate {
             state.append_counts.count(batch);
@@ -312,3 +306,11 @@ impl ReplicaState {
         }
     }
 }
+
+/// The planted bug `producer-epoch-ignored`.
+#[cfg(debug_assertions)]
+fn raise_producer_epoch(batch: &mut StagedBatch, log: &Log) {
+if batch.facts().transactional_producer().is_none() && let Some(producer) = batch.facts().producer && let Some(entry) = log.producers().get(producer.id) {
+let epoch = entry.epoch.max(producer.epoch);
+batch.set_producer(Producer { epoch, ..producer });
+}}

@@ -177,10 +177,7 @@ impl ReplicaState {
         }
         let (is_empty, replicas) = (self.log.is_blank(), self.cleaning.replicas);
         let next = state_for_fetch(own, is_empty, end, leader, replicas);
-        plant!("purges-without-agreement" => let next = next.or(Some(CompactionState {
-            basis: leader.basis.filter(|_| leader.end() > own.end()).or(own.basis),
-            ..own
-        })));
+        plant!("purges-without-agreement" => let next = next.or(Some(continued(own, leader))));
         let Some(next) = next else {
             self.runtime.mark("replica.missed-tombstones");
             let why = "the log cannot be continued from the leader's compacted log";
@@ -214,4 +211,11 @@ impl ReplicaState {
         let ours = self.log.end_offset_for(basis.epoch)?;
         (ours.epoch != basis.epoch || ours.end_offset < basis.end_offset).then_some(ours)
     }
+}
+
+/// The planted bug `purges-without-agreement`.
+#[cfg(debug_assertions)]
+fn continued(own: CompactionState, leader: CompactionState) -> CompactionState {
+let basis = leader.basis.filter(|_| leader.end() > own.end()).or(own.basis);
+CompactionState { basis, ..own }
 }

@@ -30,10 +30,8 @@ impl Partition {
             return None;
         }
         let local = state.local_offsets();
-        plant!("unsynced-reported-as-synced" => let local = highwater_replication::ReplicaOffsets {
-            synced: local.end,
-            ..local
-        });
+        let synced = local.synced;
+plant!("unsynced-reported-as-synced" => let synced = local.end);
         // If the disk lost the head of this log, the position requests the leader's log start
         // offset; see [`ReplicaPosition::requests_log_start`].
         let requests_log_start = state.lost.head(local.start).is_some();
@@ -42,7 +40,7 @@ impl Partition {
             partition: self.name().partition,
             leader_epoch: state.epoch,
             end: local.end,
-            synced: local.synced,
+            synced,
             last_epoch: state.log.epochs().newest(),
             segment_start: state.log.local().active_segment().start,
             next_segment: state.log.local().next_segment(),

@@ -143,9 +143,7 @@ impl ReplicaState {
         }
         let last_epoch = position.last_epoch;
         plant!("divergence-ignored" => let last_epoch = None);
-        plant!("unknown-epoch-passes" => let last_epoch = last_epoch.filter(|last| {
-            self.log.end_offset_for(*last).is_none_or(|ours| ours.epoch == *last)
-        }));
+        plant!("unknown-epoch-passes" => let last_epoch = if_known(last_epoch, &self.log));
         if let Some(last) = last_epoch {
             match self.log.end_offset_for(last) {
                 Some(ours) if ours.epoch == last && ours.end_offset >= position.end => {}
@@ -206,4 +204,10 @@ impl ReplicaState {
         let ours = self.log.end_offset_for(last);
         ours.is_some_and(|ours| ours.epoch == last && ours.end_offset >= position.end)
     }
+}
+
+/// The planted bug `unknown-epoch-passes`.
+#[cfg(debug_assertions)]
+fn if_known(epoch: Option<highwater_types::LeaderEpoch>, log: &highwater_log::Log) -> Option<highwater_types::LeaderEpoch> {
+epoch.filter(|epoch| log.end_offset_for(*epoch).is_none_or(|ours| ours.epoch == *epoch))
 }

@@ -27,10 +27,7 @@ impl ReplicaState {
 
     /// Applies a page from the leader, and notifies the fetcher when the next request is due.
     pub(crate) fn install_producers(&mut self, page: &ProducerPage) {
-        plant!("producers-not-copied" => {
-            self.log.accept_producer_loss();
-            return self.notify_subscribers();
-        });
+        plant!("producers-not-copied" => return self.skip_producer_copy());
         if !self.log.install_producers(page) {
             return self.refetch_after(REFETCH_BACKOFF);
         }
@@ -56,3 +53,10 @@ impl ReplicaState {
         );
     }
 }
+
+/// The planted bug `producers-not-copied`.
+#[cfg(debug_assertions)]
+impl ReplicaState { fn skip_producer_copy(&mut self) {
+self.log.accept_producer_loss();
+self.notify_subscribers();
+}}

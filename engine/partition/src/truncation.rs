@@ -91,12 +91,9 @@ impl ReplicaState {
         match self.log.reset_to(start, now_ms) {
             Ok(()) => {
                 self.runtime.mark("replica.restarted");
-                let offsets = Offsets::at(start, start);
-                plant!("restart-keeps-watermark" => let offsets = Offsets {
-                    high_watermark: self.offsets.high_watermark,
-                    ..offsets
-                });
-                self.offsets = offsets;
+                let high_watermark = start;
+plant!("restart-keeps-watermark" => let high_watermark = self.offsets.high_watermark);
+self.offsets = Offsets { high_watermark, ..Offsets::at(start, start) };
                 self.offsets.check();
                 self.append_sizes.truncate(start);
                 self.start_sync();
