@@ -9,6 +9,8 @@ use highwater_types::{Knob, Offset};
 const ENTRIES_MAX: Knob<usize> = Knob::new("partition.append.sizes", 1_024);
 
 /// The sizes of the uncommitted appends. Byte counts start when the partition is created.
+///
+/// Invariant: `committed_bytes <= appended_bytes`.
 #[derive(Debug, Default)]
 pub(crate) struct AppendSizes {
     /// The uncommitted appends, oldest first.

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use highwater_runtime::task::oneshot;
-use highwater_types::Offset;
+use highwater_types::{Offset, strict_checks};
 
 use crate::{AckError, Partition};
 
@@ -85,7 +85,7 @@ impl DelayedProduces {
     }
 }
 
-/// Waiting batches, sorted by their end offset.
+/// Waiting batches. Invariant: they are sorted by their end offset.
 #[derive(Default)]
 pub(crate) struct AckQueue(VecDeque<DelayedProduce>);
 
@@ -106,7 +106,17 @@ impl AckQueue {
         // Appends arrive in offset order; only a duplicate can end before the last entry.
         let at = self.0.partition_point(|produce| produce.end <= end);
         self.0.insert(at, DelayedProduce { end, ack });
+        self.check(at);
         receiver
+    }
+
+    /// Checks the order around the entry that was inserted at `at`.
+    fn check(&self, at: usize) {
+        if strict_checks::are_enabled() {
+            let neighbors = self.0.range(at.saturating_sub(1)..).take(3);
+            let ends = Vec::from_iter(neighbors.map(|produce| produce.end));
+            assert!(ends.is_sorted(), "delayed produces end at {ends:?}");
+        }
     }
 
     /// Sends `outcome` to every batch that ends at or below `reached`. Returns the largest end

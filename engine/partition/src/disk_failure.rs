@@ -138,6 +138,7 @@ impl ReplicaState {
         self.delayed_produces.fail_all(&AckError::Storage(why));
         self.resign(Duration::ZERO);
         self.delayed_fetches.wake();
+        self.check();
     }
 
     /// Logs why the partition goes offline, unless another failure was logged recently.
@@ -170,6 +171,7 @@ impl ReplicaState {
         self.notify_subscribers();
         self.start_sync();
         self.repair_lost_range();
+        self.check();
     }
 
     /// Reopens the log. Recovery starts from the last position known to be durable.

@@ -26,6 +26,7 @@ pub struct GroupCommit {
     state: Lock<State>,
 }
 
+/// Invariant: while a partition is queued, the commit task runs.
 #[derive(Default)]
 struct State {
     /// The partitions of the next commit.
@@ -34,6 +35,13 @@ struct State {
     reclaim_tasks: usize,
     /// All partitions, by directory.
     partitions: BTreeMap<String, Weak<Partition>>,
+}
+
+impl State {
+    fn check(&self) {
+        let queued = self.queue.len();
+        assert!(self.is_committing || queued == 0, "{queued} partitions are queued without a commit task");
+    }
 }
 
 impl GroupCommit {
@@ -88,6 +96,7 @@ impl GroupCommit {
             self.runtime
                 .spawn("journal-commit", Arc::clone(self).run_commits());
         }
+        state.check();
     }
 
     async fn run_commits(self: Arc<Self>) {
@@ -108,6 +117,7 @@ impl GroupCommit {
             let mut state = self.state.lock();
             if state.queue.is_empty() {
                 state.is_committing = false;
+state.check();
                 return;
             }
         }

@@ -162,6 +162,7 @@ impl Partition {
         state.tail.clear();
         state.log.local_mut().discard_partial_files();
         state.notify_subscribers();
+        state.check();
     }
 
     /// Syncs and closes the log for a clean shutdown. Later appends and replication are rejected,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_log::Log;
 use highwater_replication::ReplicaOffsets;
 use highwater_runtime::{Kv, Runtime};
-use highwater_types::{BrokerId, LeaderEpoch, TopicIdPartition, TopicPartition};
+use highwater_types::{BrokerId, LeaderEpoch, TopicIdPartition, TopicPartition, strict_checks};
 
 use crate::append_sizes::AppendSizes;
 use crate::compaction::Cleaning;
@@ -27,6 +27,11 @@ use crate::{AppendCounts, Offsets, Partition, PartitionConfig};
 
 /// The state behind the partition lock. Its methods are the steps that run while the lock is held,
 /// so none of them awaits.
+///
+/// Invariants, asserted by [`ReplicaState::check`] after each change of the role or the status:
+/// - The watermarks are ordered: see [`Offsets`].
+/// - Only an online leader has delayed produces. Nothing else would ever complete them.
+/// - A follower does not block reads for recovered records. Only a sole leader starts to.
 pub(crate) struct ReplicaState {
     /// This broker.
     pub(crate) me: BrokerId,
@@ -136,6 +141,20 @@ impl ReplicaState {
             start: self.log.start(),
             end: self.log.end(),
             synced: self.log.synced(),
+        }
+    }
+
+    #[track_caller]
+    pub(crate) fn check(&self) {
+        self.offsets.check();
+        let (name, role) = (self.name(), &self.role);
+        let delayed = self.delayed_produces.len();
+        assert!(delayed == 0 || role.is_leader(), "{name} has {delayed} delayed produces as {role:?}");
+        if strict_checks::are_enabled() {
+            let status = self.lifecycle.status();
+            assert!(delayed == 0 || self.lifecycle.is_online(), "{name} has {delayed} delayed produces while {status:?}");
+            let is_follower = matches!(role, Role::Following(_));
+            assert!(!is_follower || !self.sync.blocks_reads(), "{name} blocks reads as {role:?}");
         }
     }
 

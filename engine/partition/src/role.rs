@@ -169,6 +169,7 @@ impl Partition {
             _ => state.become_follower(metadata),
         }
         state.notify_subscribers();
+        state.check();
     }
 
     /// Resigns from leader epoch `epoch`, which the controller has ended although the local
@@ -395,6 +396,7 @@ impl ReplicaState {
             // The batches will be committed if the next leader has them. Producers retry there.
             self.delayed_produces.fail_all(&AckError::NotLeader);
             self.notify_subscribers();
+            self.check();
         }
     }
 }

@@ -17,6 +17,7 @@ const HANG_PAUSE: Duration = Duration::from_millis(200);
 ///     ^                |   ^                   |
 ///     '----- stop -----'   '----- end_job -----'
 /// ```
+/// Invariant: a job is in progress or deferred only while running.
 #[derive(Debug, Default)]
 pub(crate) struct SyncState {
     is_running: bool,

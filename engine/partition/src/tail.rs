@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use highwater_log::EncodedBatch;
 use highwater_runtime::Gauge;
-use highwater_types::{Knob, LeaderEpoch, Offset};
+use highwater_types::{Knob, LeaderEpoch, Offset, strict_checks};
 
 use crate::Partition;
 
@@ -33,7 +33,9 @@ pub struct TailMemory {
     pub gauge: Gauge,
 }
 
-/// The newest batches of a partition, contiguous up to the log's end, within the shared budget.
+/// The newest batches of a partition, within the shared budget.
+///
+/// Invariant: each batch starts where the previous one ends.
 #[derive(Debug)]
 pub(crate) struct TailCache {
     batches: VecDeque<EncodedBatch>,
@@ -101,6 +103,15 @@ impl TailCache {
         }
         self.memory.gauge.add(memory_bytes(&batch));
         self.batches.push_back(batch);
+        self.check();
+    }
+
+    /// Batches are added at the back and evicted at the front, so only the newest can follow a gap.
+    fn check(&self) {
+        let mut batches = self.batches.iter().rev();
+        if strict_checks::are_enabled() && let (Some(newest), Some(previous)) = (batches.next(), batches.next()) {
+            assert_eq!(previous.end_offset, newest.base_offset, "the tail cache has a gap");
+        }
     }
 
     /// Evicts the batches before the first that was added or asked for since the last call.
