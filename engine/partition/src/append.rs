@@ -67,6 +67,7 @@ pub enum Ack {
     Wait(oneshot::Receiver<Result<(), AckError>>),
 }
 
+/// Produce.
 impl Partition {
     /// Appends a batch as the leader. Batches are appended in call order.
     ///
@@ -310,7 +311,11 @@ impl ReplicaState {
 /// The planted bug `producer-epoch-ignored`.
 #[cfg(debug_assertions)]
 fn raise_producer_epoch(batch: &mut StagedBatch, log: &Log) {
-if batch.facts().transactional_producer().is_none() && let Some(producer) = batch.facts().producer && let Some(entry) = log.producers().get(producer.id) {
-let epoch = entry.epoch.max(producer.epoch);
-batch.set_producer(Producer { epoch, ..producer });
-}}
+    if batch.facts().transactional_producer().is_none()
+        && let Some(producer) = batch.facts().producer
+        && let Some(entry) = log.producers().get(producer.id)
+    {
+        let epoch = entry.epoch.max(producer.epoch);
+        batch.set_producer(Producer { epoch, ..producer });
+    }
+}

@@ -34,6 +34,7 @@ pub struct SegmentTotals {
     pub len: u64,
 }
 
+/// Log compaction.
 impl Partition {
     /// Returns the dirty ratio in parts per million if a cleaning pass is due. Records from
     /// `first_uncleanable` on are not cleaned, unless the leader has cleaned them.

@@ -62,6 +62,7 @@ impl Cleaning {
     }
 }
 
+/// Compacted logs: readers and repairs.
 impl Partition {
     /// Keeps all tombstones and markers in the local log until the guard is dropped. A reader that
     /// rebuilds state from the log needs this: it may have read a value whose tombstone lies ahead.
@@ -216,6 +217,9 @@ impl ReplicaState {
 /// The planted bug `purges-without-agreement`.
 #[cfg(debug_assertions)]
 fn continued(own: CompactionState, leader: CompactionState) -> CompactionState {
-let basis = leader.basis.filter(|_| leader.end() > own.end()).or(own.basis);
-CompactionState { basis, ..own }
+    let basis = leader
+        .basis
+        .filter(|_| leader.end() > own.end())
+        .or(own.basis);
+    CompactionState { basis, ..own }
 }

@@ -30,6 +30,7 @@ pub struct DataLoss {
     pub must_leave_isr: bool,
 }
 
+/// Lost records.
 impl Partition {
     /// Records the synced records that log recovery found missing. They are restored from other
     /// replicas; until then this replica does not lead if another can.

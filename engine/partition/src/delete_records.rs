@@ -12,6 +12,7 @@ use crate::{OffsetError, Partition, ReadySet, Status};
 /// The error text for a deletion that is already visible to consumers but not durable.
 const NO_SPACE: &str = "no space on the disk to make the new log start durable";
 
+/// DeleteRecords.
 impl Partition {
     /// Deletes the records before `to` (`None`: the high watermark) and waits up to `limit` for all
     /// ISR members to do the same. Returns the low watermark, their smallest log start offset. A

@@ -17,6 +17,7 @@ pub(crate) const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
 /// time.
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(2);
 
+/// Replication: the follower's side.
 impl Partition {
     /// The fetch position to send to the leader; `None` unless this is an online follower with a
     /// leader, and until a sync has made a truncation or the producer state from the leader durable.
@@ -31,7 +32,7 @@ impl Partition {
         }
         let local = state.local_offsets();
         let synced = local.synced;
-plant!("unsynced-reported-as-synced" => let synced = local.end);
+        plant!("unsynced-reported-as-synced" => let synced = local.end);
         // If the disk lost the head of this log, the position requests the leader's log start
         // offset; see [`ReplicaPosition::requests_log_start`].
         let requests_log_start = state.lost.head(local.start).is_some();

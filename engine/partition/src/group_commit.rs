@@ -40,7 +40,10 @@ struct State {
 impl State {
     fn check(&self) {
         let queued = self.queue.len();
-        assert!(self.is_committing || queued == 0, "{queued} partitions are queued without a commit task");
+        assert!(
+            self.is_committing || queued == 0,
+            "{queued} partitions are queued without a commit task"
+        );
     }
 }
 
@@ -117,7 +120,7 @@ impl GroupCommit {
             let mut state = self.state.lock();
             if state.queue.is_empty() {
                 state.is_committing = false;
-state.check();
+                state.check();
                 return;
             }
         }

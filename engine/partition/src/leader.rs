@@ -9,6 +9,7 @@ use crate::Partition;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
+/// Replication: the leader's side.
 impl Partition {
     /// Records the fetch position of follower `broker`. Returns whether the follower may now be
     /// ready to join the ISR.
@@ -208,6 +209,12 @@ impl ReplicaState {
 
 /// The planted bug `unknown-epoch-passes`.
 #[cfg(debug_assertions)]
-fn if_known(epoch: Option<highwater_types::LeaderEpoch>, log: &highwater_log::Log) -> Option<highwater_types::LeaderEpoch> {
-epoch.filter(|epoch| log.end_offset_for(*epoch).is_none_or(|ours| ours.epoch == *epoch))
+fn if_known(
+    epoch: Option<highwater_types::LeaderEpoch>,
+    log: &highwater_log::Log,
+) -> Option<highwater_types::LeaderEpoch> {
+    epoch.filter(|epoch| {
+        log.end_offset_for(*epoch)
+            .is_none_or(|ours| ours.epoch == *epoch)
+    })
 }

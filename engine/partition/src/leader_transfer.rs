@@ -48,6 +48,7 @@ impl LeaderTransfer {
     }
 }
 
+/// Planned leader changes.
 impl Partition {
     /// Rejects acks=1 batches until the leader epoch `next` begins, but at most for `limit`. Returns
     /// whether all earlier ones are acknowledged and on every ISR member; if not, call it again.

@@ -1,11 +1,17 @@
 //! A partition replica: its log, watermarks, delayed requests and syncs. Kafka: `Partition`.
 //!
-//! Each kind of event has its own module: leadership changes (`role`), appends (`append`), syncs
-//! (`sync`), reads (`read`, `read_replica`, `timestamps`), replication (`leader`, `follower`),
-//! transactions (`transactions`), time-based rolling and retention (`retention`), DeleteRecords
-//! (`delete_records`), corruption (`scrub`) and records lost by the disk (`data_loss`).
+//! [`Partition`] lists its methods by task. To follow a record, read these modules in order:
 //!
-//! The partition lock is held only for operations on the page cache, never across an await.
+//! 1. `append` writes a batch to the log and adds a delayed produce (`delayed_produce`).
+//! 2. `sync` and `group_commit` make it durable.
+//! 3. `leader` sends it to the followers, and `follower` appends it there.
+//! 4. `high_watermark` commits it, and completes the delayed produces and fetches.
+//! 5. `reader` serves it to consumers.
+//!
+//! To follow a leader change, read `role`, then `truncation`, then `isr`.
+//!
+//! All mutable state is in `ReplicaState`, behind one lock. The lock is held only for operations on
+//! the page cache, never across an await.
 
 #![forbid(unsafe_code)]
 

@@ -133,6 +133,7 @@ pub struct FollowerLag {
     pub lag: u64,
 }
 
+/// Metrics.
 impl Partition {
     /// Describes this replica, and resets its [`AppendCounts`]: the caller keeps their sum, which
     /// then does not decrease when a replica moves to another broker.

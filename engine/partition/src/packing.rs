@@ -61,6 +61,7 @@ pub struct PackedSizes {
     pub packed_len: u64,
 }
 
+/// Packing: compression of stored segments.
 impl Partition {
     /// Whether [`Partition::measure_segment`] has work.
     #[must_use]

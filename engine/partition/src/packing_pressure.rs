@@ -61,6 +61,7 @@ pub(crate) struct PackingState {
     pub(crate) has_failed: bool,
 }
 
+/// Packing: back pressure.
 impl Partition {
     /// Sets the pressure that follows from the retention budget or `retention.bytes`.
     pub fn set_retention_pressure(&self, pressure: Pressure) {

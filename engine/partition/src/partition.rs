@@ -56,6 +56,49 @@ impl PartitionConfig {
 }
 
 /// This broker's replica of one topic partition. Shared by all cores.
+///
+/// # Methods by task
+/// - **Open and close:** [`Self::new`], [`Self::reconfigure`], [`Self::close`], [`Self::delete`],
+///   [`Self::await_deleted`]
+/// - **Inspect:** [`Self::name`], [`Self::key`], [`Self::epoch`], [`Self::offsets`],
+///   [`Self::status`], [`Self::is_leader`], [`Self::membership`], [`Self::with_log`],
+///   [`Self::with_leader_state`], [`Self::subscribe`]
+/// - **Produce:** [`Self::append`], [`Self::append_if`], [`Self::append_all`],
+///   [`Self::record_rejection`], [`Self::expects_tail_reads`], [`Self::min_isr_error`],
+///   [`Self::fail_delayed_produces`]
+/// - **Transactions:** [`Self::begin_verification`], [`Self::append_marker`],
+///   [`Self::aborted_transactions`]
+/// - **Fsync:** [`Self::flush`], [`Self::sync_now`], [`Self::await_synced`],
+///   [`Self::retry_stalled_sync`]
+/// - **Fetch:** [`Self::leader_reader`], [`Self::replica_reader`], [`Self::park`],
+///   [`Self::preferred_read_replica`]
+/// - **Change the leader:** [`Self::apply_partition_state`], [`Self::prepare_transfer`],
+///   [`Self::resign_from`]
+/// - **Shrink and expand the ISR:** [`Self::next_isr_change`], [`Self::on_alter_isr_outcome`],
+///   [`Self::remove_follower`]
+/// - **Replicate as the leader:** [`Self::update_follower`], [`Self::read_for_follower`],
+///   [`Self::is_copying_packed_segment`]
+/// - **Replicate as a follower:** [`Self::position`], [`Self::apply_fetch_result`],
+///   [`Self::refetch_after`]
+/// - **Roll and delete:** [`Self::roll_by_time`], [`Self::roll_at_size`], [`Self::delete_records`],
+///   [`Self::delete_segments_before`], [`Self::free_deleted_segments`], [`Self::clean_up`]
+/// - **Free memory:** [`Self::release_idle_caches`], [`Self::age_producers`],
+///   [`Self::evict_producer`]
+/// - **Compact:** [`Self::cleaning_priority`], [`Self::request_cleaning`], [`Self::clean`],
+///   [`Self::pause_cleaning`]
+/// - **Pack and measure:** [`Self::has_segment_to_pack`], [`Self::pack_segment`],
+///   [`Self::has_partial_file_to_extend`], [`Self::extend_partial_file`],
+///   [`Self::has_segment_to_measure`], [`Self::measure_segment`]
+/// - **Wait for the packer:** [`Self::set_retention_pressure`], [`Self::set_space_short`],
+///   [`Self::can_pack`], [`Self::awaits_packer`], [`Self::await_packed`]
+/// - **Repair corruption:** [`Self::suspect_at`], [`Self::has_suspects`], [`Self::take_suspects`],
+///   [`Self::segment`], [`Self::unreported_segments`], [`Self::unreplicable_offset`],
+///   [`Self::followers_start_after`], [`Self::read_for_compacted_repair`]
+/// - **Handle disk faults:** [`Self::record_loss`], [`Self::data_loss`], [`Self::intact_end`],
+///   [`Self::on_unknown_format`], [`Self::take_offline_for_space`]
+/// - **Tiered storage:** [`Self::encoded_batches`], [`Self::awaits_tier_producers`],
+///   [`Self::lead_with_producers`]
+/// - **Metrics:** [`Self::take_sample`], [`Self::take_sync_latency`], [`Self::waiter_count`]
 pub struct Partition {
     name: TopicPartition,
     topic_id: TopicId,
@@ -69,6 +112,7 @@ impl fmt::Debug for Partition {
     }
 }
 
+/// Creation, configuration, status and shutdown.
 impl Partition {
     /// Creates the replica of broker `me` on top of `log`. No request is served until
     /// [`Partition::apply_partition_state`] assigns a role. With `durability=fsync`, records that

@@ -56,7 +56,9 @@ impl ReplicaState {
 
 /// The planted bug `producers-not-copied`.
 #[cfg(debug_assertions)]
-impl ReplicaState { fn skip_producer_copy(&mut self) {
-self.log.accept_producer_loss();
-self.notify_subscribers();
-}}
+impl ReplicaState {
+    fn skip_producer_copy(&mut self) {
+        self.log.accept_producer_loss();
+        self.notify_subscribers();
+    }
+}

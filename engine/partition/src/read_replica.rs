@@ -31,6 +31,7 @@ struct Redirect {
     came_back: bool,
 }
 
+/// Fetch from follower.
 impl Partition {
     /// Returns an ISR member among `near` that can serve offset `from`. Returns `None` if there is
     /// none, if this broker is not the leader, or if `reader` was redirected before and came back

@@ -149,12 +149,21 @@ impl ReplicaState {
         self.offsets.check();
         let (name, role) = (self.name(), &self.role);
         let delayed = self.delayed_produces.len();
-        assert!(delayed == 0 || role.is_leader(), "{name} has {delayed} delayed produces as {role:?}");
+        assert!(
+            delayed == 0 || role.is_leader(),
+            "{name} has {delayed} delayed produces as {role:?}"
+        );
         if strict_checks::are_enabled() {
             let status = self.lifecycle.status();
-            assert!(delayed == 0 || self.lifecycle.is_online(), "{name} has {delayed} delayed produces while {status:?}");
+            assert!(
+                delayed == 0 || self.lifecycle.is_online(),
+                "{name} has {delayed} delayed produces while {status:?}"
+            );
             let is_follower = matches!(role, Role::Following(_));
-            assert!(!is_follower || !self.sync.blocks_reads(), "{name} blocks reads as {role:?}");
+            assert!(
+                !is_follower || !self.sync.blocks_reads(),
+                "{name} blocks reads as {role:?}"
+            );
         }
     }
 

@@ -5,6 +5,7 @@ use highwater_types::{LeaderEpoch, Offset, ProducerId, plant};
 use crate::Partition;
 use crate::replica_state::ReplicaState;
 
+/// Rolling and retention.
 impl Partition {
     /// Frees the part of the tail cache that was unused since the last call. Also forgets which bytes
     /// of the log were verified, so that reads from the file are verified again, and removes the partial

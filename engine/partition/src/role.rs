@@ -115,6 +115,7 @@ enum Election {
     AfterLogComparison,
 }
 
+/// Leader and follower transitions.
 impl Partition {
     /// Applies the partition's committed `metadata`, becoming leader or follower as needed. A state
     /// with an older leader epoch is ignored. `tier` is the partition's tier, from the same metadata

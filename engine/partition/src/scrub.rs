@@ -25,6 +25,7 @@ pub struct UnreportedSegments {
     pub segments: Vec<SegmentNo>,
 }
 
+/// Corrupt segments.
 impl Partition {
     /// Compares the log's sealed segments with `known`, the sorted list in the metadata, and
     /// returns what the leader must report. Returns `None` if nothing changed, this broker is not

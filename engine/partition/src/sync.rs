@@ -23,6 +23,7 @@ use crate::{Partition, Status};
 /// killed. The next startup must then not trust the page cache.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
+/// Fsyncs.
 impl Partition {
     /// Starts a sync of everything appended so far, even with `durability=replicated`.
     pub fn flush(&self) {

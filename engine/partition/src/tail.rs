@@ -48,6 +48,7 @@ pub(crate) struct TailCache {
     unread_bytes: usize,
 }
 
+/// The tail cache.
 impl Partition {
     /// Whether a consumer is likely to read the next batch from the tail cache. If not, an
     /// uncompressed batch is not worth copying into it, because the log yields the same bytes.
@@ -109,8 +110,13 @@ impl TailCache {
     /// Batches are added at the back and evicted at the front, so only the newest can follow a gap.
     fn check(&self) {
         let mut batches = self.batches.iter().rev();
-        if strict_checks::are_enabled() && let (Some(newest), Some(previous)) = (batches.next(), batches.next()) {
-            assert_eq!(previous.end_offset, newest.base_offset, "the tail cache has a gap");
+        if strict_checks::are_enabled()
+            && let (Some(newest), Some(previous)) = (batches.next(), batches.next())
+        {
+            assert_eq!(
+                previous.end_offset, newest.base_offset,
+                "the tail cache has a gap"
+            );
         }
     }
 

@@ -14,6 +14,7 @@ use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{OffsetError, Partition};
 
+/// Tiered storage and backups.
 impl Partition {
     /// The aborted transactions that overlap `offsets`, which are below the last stable offset.
     ///

@@ -60,6 +60,7 @@ pub fn marker_batch(end: &EndTransaction, now_ms: i64) -> StagedBatch {
     StagedBatch::transaction_marker(end.producer.id, end.producer.epoch, marker, now_ms)
 }
 
+/// Transactions.
 impl Partition {
     /// Call before appending a transactional batch of `producer`. If the result is `Some`, ask the
     /// transaction coordinator and complete it first. `None` means that the coordinator need not be

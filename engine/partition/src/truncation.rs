@@ -92,8 +92,11 @@ impl ReplicaState {
             Ok(()) => {
                 self.runtime.mark("replica.restarted");
                 let high_watermark = start;
-plant!("restart-keeps-watermark" => let high_watermark = self.offsets.high_watermark);
-self.offsets = Offsets { high_watermark, ..Offsets::at(start, start) };
+                plant!("restart-keeps-watermark" => let high_watermark = self.offsets.high_watermark);
+                self.offsets = Offsets {
+                    high_watermark,
+                    ..Offsets::at(start, start)
+                };
                 self.offsets.check();
                 self.append_sizes.truncate(start);
                 self.start_sync();
