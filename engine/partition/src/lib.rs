@@ -30,6 +30,7 @@ macro_rules! log_replica {
 
 mod append;
 mod append_sizes;
+mod bounded_read;
 mod cleaner;
 mod cleaning_job;
 mod compaction;

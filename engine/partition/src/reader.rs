@@ -11,10 +11,11 @@
 use std::sync::MutexGuard;
 
 use bytes::Bytes;
-use highwater_log::{AbortedTransaction, EncodedLimits, ReadError, UnverifiedSlice};
+use highwater_log::{ReadError, UnverifiedSlice};
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_types::{EpochEnd, LeaderEpoch, Offset, Position, plant};
 
+use crate::bounded_read::BoundedRead;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{
@@ -374,72 +375,6 @@ impl Reader<'_> {
             }))
         });
         verified.map_err(|error| self.partition.lock().on_read_error(error))
-    }
-}
-
-/// A read of the visible, non-empty range `[from, limit)`.
-struct BoundedRead {
-    from: Offset,
-    limit: Offset,
-    budget: ReadBudget,
-    /// Whether the consumer needs the aborted transactions (`read_committed`).
-    lists_aborted: bool,
-}
-
-/// The aborted transactions that overlap a read up to `end`.
-struct Aborted {
-    transactions: Vec<AbortedTransaction>,
-    end: Offset,
-}
-
-impl BoundedRead {
-    fn read_tail_cache(&self, state: &mut ReplicaState, limits: EncodedLimits) -> Option<Readable> {
-        let ReadBudget {
-            max_bytes,
-            at_least_one,
-            ..
-        } = self.budget;
-        let batches = state
-            .tail
-            .read(self.from, self.limit, max_bytes, at_least_one);
-        let end = batches.last()?.end_offset;
-        if !batches.iter().all(|batch| limits.allows(&batch.wire)) {
-            return None;
-        }
-        let aborted = self.all_aborted(state, end)?;
-        state.runtime.mark("fetch.tail");
-        Some(Readable::Encoded {
-            batches,
-            offsets: state.offsets,
-            aborted,
-        })
-    }
-
-    /// The aborted transactions up to `end`, or up to an earlier offset from which corruption hides
-    /// the outcome of transactions. The read must stop there.
-    ///
-    /// # Errors
-    /// As [`highwater_log::Log::aborted_transactions`], if the read starts in such a range.
-    fn aborted(&self, state: &ReplicaState, end: Offset) -> Result<Aborted, ReadError> {
-        if !self.lists_aborted {
-            return Ok(Aborted {
-                transactions: Vec::new(),
-                end,
-            });
-        }
-        match state.log.aborted_transactions(self.from, end) {
-            Ok(transactions) => Ok(Aborted { transactions, end }),
-            Err(ReadError::TransactionsUnknown { from, .. }) if self.from < from => {
-                self.aborted(state, from)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// The aborted transactions up to `end`; `None` unless all of them are known.
-    fn all_aborted(&self, state: &ReplicaState, end: Offset) -> Option<Vec<AbortedTransaction>> {
-        let known = self.aborted(state, end).ok()?;
-        (known.end == end).then_some(known.transactions)
     }
 }
 

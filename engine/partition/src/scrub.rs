@@ -138,7 +138,12 @@ impl ReplicaState {
         // While the log is offline, a disk error does not implicate a segment: the log will be
         // reopened.
         let implicates_segment = !is_disk || self.lifecycle.is_online();
-        let Some(segment) = self.log.local().segment_of(&error).filter(|_| implicates_segment) else {
+        let Some(segment) = self
+            .log
+            .local()
+            .segment_of(&error)
+            .filter(|_| implicates_segment)
+        else {
             return error.into();
         };
         let is_sealed = self
