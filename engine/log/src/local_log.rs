@@ -42,7 +42,7 @@ pub use prefetch::{MaxTimestamps, Prefetch};
 pub use scrub::SegmentScrub;
 pub use timestamps::TimestampAndOffset;
 
-pub(crate) use active::Active;
+pub(crate) use active::ActiveState;
 pub(crate) use roll_policy::SEGMENT_OFFSETS_MAX;
 pub(crate) use seek::LocatedBatch;
 pub(crate) use timestamps::TimestampSearch;
@@ -64,7 +64,7 @@ pub struct LocalLog {
     pub(crate) dir: Arc<PartitionDir>,
     pub(crate) config: LogConfig,
     pub(crate) segments: Segments,
-    pub(crate) active: Active,
+    pub(crate) active: ActiveState,
     /// The log start offset.
     pub(crate) start: Offset,
     pub(crate) index_store: IndexStore,
@@ -83,7 +83,7 @@ impl LocalLog {
             dir,
             config,
             segments: Segments::new(),
-            active: Active::empty(Offset::ZERO),
+            active: ActiveState::empty(Offset::ZERO),
             start: Offset::ZERO,
             index_store: IndexStore::new(kv, keys),
             failed: None,
@@ -123,9 +123,9 @@ impl LocalLog {
         // This process writes every byte of the segment, so none needs verification.
         cache.verified = VerifiedRanges::from(0);
         self.segments.push(segment);
-        self.active = Active {
+        self.active = ActiveState {
             last_fingerprint: self.active.last_fingerprint,
-            ..Active::empty(start)
+            ..ActiveState::empty(start)
         };
         dirty.mark_dir();
         Ok(())
@@ -154,7 +154,7 @@ impl LocalLog {
     /// Updates the active segment and its index after the batch `head` was written at `position`.
     #[inline]
     pub(crate) fn on_appended(&mut self, head: &BatchHead, position: u64, now_ms: i64) {
-        let (every, start) = (self.config.index_bytes, self.segments.active().start);
+        let (interval_bytes, start) = (self.config.index_bytes, self.segments.active().start);
         let entry = IndexEntry {
             offset_delta: delta(head.base_offset(), start),
             position: u32::try_from(position).expect("rolling keeps segments below 4 GiB"),
@@ -165,8 +165,8 @@ impl LocalLog {
             },
         };
         let no = self.segments.active().no;
-        if position >= self.active.kv_due {
-            self.active.kv_due = position + KV_BYTES.get();
+        if position >= self.active.stored_entry_due_at {
+            self.active.stored_entry_due_at = position + KV_BYTES.get();
             self.index_store.put(no, entry);
         }
         let active = &mut self.active;
@@ -178,7 +178,7 @@ impl LocalLog {
         let is_encoded = self.config.packing.batch_codec.of(&head.facts).is_some();
         let segment = self.segments.active_mut();
         if let Some(index) = &mut segment.cache_mut().index {
-            index.maybe_append(entry, every);
+            index.maybe_append(entry, interval_bytes);
         }
         segment.len = position + head.len() as u64;
         segment.end = head.end_offset();
@@ -203,13 +203,13 @@ impl LocalLog {
     /// The index of the segment whose content is still that of `version`, apart from appends.
     pub(crate) fn index_of_version(&self, version: &Arc<()>) -> Result<usize, CleanError> {
         let mut segments = self.segments.iter();
-        let at = segments.rposition(|it| Arc::ptr_eq(&it.version, version));
+        let at = segments.rposition(|segment| Arc::ptr_eq(&segment.version, version));
         at.filter(|_| self.failed.is_none())
             .ok_or(CleanError::Changed)
     }
 
     /// The index of the first of `inputs`, if they are still consecutive sealed segments.
-    pub(crate) fn position_of(&self, inputs: &[SegmentId]) -> Result<usize, CleanError> {
+    pub(crate) fn index_of_inputs(&self, inputs: &[SegmentId]) -> Result<usize, CleanError> {
         let sealed = self.segments.sealed();
         let at = sealed.partition_point(|segment| segment.no < inputs[0].no);
         let found = sealed[at..].iter().take(inputs.len()).map(Segment::id);

@@ -115,7 +115,7 @@ impl PartitionDir {
                 reason,
             }))
         };
-        let header = match read_header(&file, len).map_err(|it| it.in_file(&path)) {
+        let header = match read_header(&file, len).map_err(|error| error.in_file(&path)) {
             Ok(Some(header)) => header,
             Ok(None) => return corrupt(CorruptReason::Lengths),
             Err(ScanError::Disk(error)) => return Err(error.into()),
@@ -159,8 +159,9 @@ impl PartitionDir {
     ) -> Vec<EpochEntry> {
         let mut epochs: Vec<EpochEntry> = Vec::new();
         if let Ok(file) = self.open_segment_file(no, blocks) {
-            let mut hops = BatchScanner::new(&file, FIRST_BATCH_AT, len, self.crc_seed).until(end);
-            while let Ok(Some((_, head))) = hops.next() {
+            let mut scanner =
+                BatchScanner::new(&file, FIRST_BATCH_AT, len, self.crc_seed).until(end);
+            while let Ok(Some((_, head))) = scanner.next() {
                 let epoch = head.facts.leader_epoch;
                 if epochs.last().is_none_or(|last| last.epoch != epoch) {
                     epochs.push(EpochEntry {

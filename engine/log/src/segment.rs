@@ -209,7 +209,7 @@ impl Segment {
     }
 
     /// Whether a batch with the entry's offset starts at its position.
-    pub(crate) fn entry_is_valid(
+    pub(crate) fn is_entry_valid(
         &self,
         file: &SegmentFile,
         entry: IndexEntry,
@@ -235,7 +235,7 @@ impl Segment {
         }
     }
 
-    pub(crate) fn read_error(&self, error: ScanError) -> ReadError {
+    pub(crate) fn to_read_error(&self, error: ScanError) -> ReadError {
         match error {
             ScanError::Disk(error) => error.into(),
             ScanError::Corrupt(corrupt) => self.corrupt(corrupt),
@@ -251,12 +251,14 @@ impl Segment {
 
     /// The end of the batches that [`Segment::size`] lacks, if there are any.
     pub(crate) fn unmeasured_end(&self) -> Option<Offset> {
-        Some(self.size.from.unwrap_or(self.end)).filter(|it| *it > self.start)
+        Some(self.size.from.unwrap_or(self.end)).filter(|end| *end > self.start)
     }
 
     /// The bytes that the segment takes on disk.
     pub(crate) fn stored_len(&self) -> u64 {
-        self.packed.as_ref().map_or(self.len, |it| it.stored_len)
+        self.packed
+            .as_ref()
+            .map_or(self.len, |packed| packed.stored_len)
     }
 
     /// Forgets what was derived from the batches, after they have changed.
@@ -272,7 +274,7 @@ impl Segment {
     }
 
     /// The segment's number, start offset and creation time.
-    pub(crate) fn descriptor(&self) -> SegmentBoundary {
+    pub(crate) fn boundary(&self) -> SegmentBoundary {
         SegmentBoundary {
             no: self.no,
             start: self.start,

@@ -36,7 +36,7 @@ impl LocalLog {
 
     /// Removes the partial files. Call it before the directory can get another owner.
     pub fn discard_partial_files(&mut self) {
-        (self.segments.iter_mut()).for_each(|it| it.partial.discard());
+        (self.segments.iter_mut()).for_each(|segment| segment.partial.discard());
     }
 
     /// Removes the partial files that will not replace their plain ones.

@@ -82,7 +82,7 @@ impl LocalLog {
     /// The number, start offset and creation time of the active segment.
     #[must_use]
     pub fn active_segment(&self) -> SegmentBoundary {
-        self.segments.active().descriptor()
+        self.segments.active().boundary()
     }
 
     /// The lowest number that the next segment can get.

@@ -26,7 +26,7 @@ impl LocalLog {
     pub fn begin_measuring(&self, can_pack: bool) -> Option<SizeScan> {
         let (segment, file) = self
             .segments_to_measure(can_pack)
-            .find_map(|it| Some((it, it.healthy_file().ok()?)))?;
+            .find_map(|segment| Some((segment, segment.healthy_file().ok()?)))?;
         let unmeasured_end = segment.unmeasured_end();
         let id = SegmentId {
             end: unmeasured_end.unwrap_or(segment.end),
@@ -58,7 +58,7 @@ impl LocalLog {
         let Some(segment) = self
             .segments
             .iter_mut()
-            .find(|it| Arc::ptr_eq(&it.version, &scan.version))
+            .find(|segment| Arc::ptr_eq(&segment.version, &scan.version))
         else {
             return;
         };
@@ -112,20 +112,23 @@ impl LocalLog {
     }
 
     fn segments_to_measure(&self, can_pack: bool) -> impl Iterator<Item = &Segment> {
-        let plain_len = || self.segments.iter().map(|it| it.len).sum::<u64>();
+        let plain_len = || self.segments.iter().map(|segment| segment.len).sum::<u64>();
         let is_needed = self.failed.is_none()
             && self
                 .config
                 .measured_above_bytes
-                .is_some_and(|it| plain_len() > it);
+                .is_some_and(|threshold| plain_len() > threshold);
         let segments = if is_needed { &self.segments[..] } else { &[] };
-        segments.iter().rev().filter(move |it| {
-            let lacks_estimate = !self.segments.is_active(it)
-                && it.packed.is_none()
-                && it.size.packed_estimate.is_none()
-                && !(can_pack && self.packing().awaits_packing(it))
-                && it.size.batches.needs_packed_len(self.packing_of(it));
-            it.broken.is_none() && (it.unmeasured_end().is_some() || lacks_estimate)
+        segments.iter().rev().filter(move |segment| {
+            let lacks_estimate = !self.segments.is_active(segment)
+                && segment.packed.is_none()
+                && segment.size.packed_estimate.is_none()
+                && !(can_pack && self.packing().awaits_packing(segment))
+                && segment
+                    .size
+                    .batches
+                    .needs_packed_len(self.packing_of(segment));
+            segment.broken.is_none() && (segment.unmeasured_end().is_some() || lacks_estimate)
         })
     }
 }

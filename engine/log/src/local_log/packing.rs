@@ -55,20 +55,19 @@ impl<'a> PackingPolicy<'a> {
     pub fn has_backlog(self, end: Offset, now_ms: i64) -> bool {
         let counts_all = self.local.config.packing.is_space_short;
         self.due_for_packing(end, now_ms)
-            .any(|it| it.is_backlog || counts_all)
+            .any(|segment| segment.is_backlog || counts_all)
     }
 
     /// The plain bytes of the active segment and of those that this process has written, as far as they
     /// will be packed.
     #[must_use]
     pub fn backlog_bytes(self) -> u64 {
-        let backlog =
-            self.local.segments.iter().filter(|it| {
-                (it.is_backlog || self.local.segments.is_active(it)) && !it.is_empty()
-            });
+        let backlog = self.local.segments.iter().filter(|segment| {
+            (segment.is_backlog || self.local.segments.is_active(segment)) && !segment.is_empty()
+        });
         backlog
-            .filter(|it| self.awaits_packing(it))
-            .map(|it| it.len)
+            .filter(|segment| self.awaits_packing(segment))
+            .map(|segment| segment.len)
             .sum()
     }
 
@@ -80,8 +79,8 @@ impl<'a> PackingPolicy<'a> {
             .local
             .segments
             .iter()
-            .filter(|it| is_compacted || self.may_shrink(it));
-        rewritten.map(|it| it.len).max().unwrap_or(0)
+            .filter(|segment| is_compacted || self.may_shrink(segment));
+        rewritten.map(|segment| segment.len).max().unwrap_or(0)
     }
 
     /// The size at which the active segment rolls because it will be packed, if it will.
@@ -110,7 +109,7 @@ impl<'a> PackingPolicy<'a> {
             .local
             .segments
             .iter()
-            .filter(|it| !self.awaits_packing(it));
+            .filter(|segment| !self.awaits_packing(segment));
         (settled.map(Segment::stored_len).sum::<u64>() / ROLL_DIVISOR).max(ROLL_BYTES_MIN.get())
     }
 
@@ -171,15 +170,15 @@ impl<'a> PackingPolicy<'a> {
 
     pub(crate) fn segment_to_extend(self, committed: Offset) -> Option<usize> {
         let active = self.local.segments.active().no;
-        let at = self.local.segments.iter().position(|it| {
-            let len_min = if it.no == active {
+        let at = self.local.segments.iter().position(|segment| {
+            let len_min = if segment.no == active {
                 EXTEND_BYTES_MIN.get()
             } else {
                 1
             };
-            it.partial.is_behind(len_min, it.start, committed)
-                && it.end > self.local.start
-                && self.is_packed_by_settings(it)
+            segment.partial.is_behind(len_min, segment.start, committed)
+                && segment.end > self.local.start
+                && self.is_packed_by_settings(segment)
         });
         at.filter(|_| self.local.failed.is_none())
     }

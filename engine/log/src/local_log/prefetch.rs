@@ -79,8 +79,10 @@ impl LocalLog {
     ) -> Option<impl Future<Output = MaxTimestamps> + use<>> {
         let (kv, kv_index) = self.index_store.reader()?;
         let unknown = self.segments.iter();
-        let unknown = unknown.filter(|it| self.known_max_timestamp(it).is_none());
-        let unknown: Vec<_> = unknown.map(|it| (it.no, it.summary_tag())).collect();
+        let unknown = unknown.filter(|segment| self.known_max_timestamp(segment).is_none());
+        let unknown: Vec<_> = unknown
+            .map(|segment| (segment.no, segment.summary_tag()))
+            .collect();
         if unknown.is_empty() {
             return None;
         }
@@ -96,7 +98,7 @@ impl LocalLog {
     pub fn set_max_timestamps(&self, loaded: MaxTimestamps) {
         let sealed = self.segments.sealed();
         for (no, tag, max) in loaded.0 {
-            if let Ok(at) = sealed.binary_search_by_key(&no, |it| it.no)
+            if let Ok(at) = sealed.binary_search_by_key(&no, |segment| segment.no)
                 && sealed[at].summary_tag() == tag
             {
                 sealed[at].cache().max_timestamp.get_or_insert(max);
@@ -109,11 +111,16 @@ impl LocalLog {
     /// one then loads the batches.
     pub fn prefetch_time(&self, rt: &Runtime, timestamp: Option<i64>) -> Option<Prefetch> {
         let live = self.segments.iter();
-        let mut live = live.filter(|it| it.end > self.start && !it.is_empty());
-        let largest = || (live.clone().filter_map(|it| self.known_max_timestamp(it))).max();
+        let mut live = live.filter(|segment| segment.end > self.start && !segment.is_empty());
+        let largest = || {
+            (live
+                .clone()
+                .filter_map(|segment| self.known_max_timestamp(segment)))
+            .max()
+        };
         let timestamp = timestamp.or_else(largest)?;
-        let segment = live.find(|it| {
-            let max = self.known_max_timestamp(it);
+        let segment = live.find(|segment| {
+            let max = self.known_max_timestamp(segment);
             max.is_none_or(|max| max >= timestamp)
         })?;
         let file = segment.healthy_file().ok()?;
@@ -127,7 +134,7 @@ impl LocalLog {
         }
         self.ensure_index(segment, &file).ok()?;
         let entry = segment.cache().index.as_ref()?.floor_time(timestamp);
-        let offset_delta = entry.map_or(0, |it| it.offset_delta);
+        let offset_delta = entry.map_or(0, |entry| entry.offset_delta);
         let from = segment.start.plus(offset_delta.into());
         self.prefetch(rt, from.max(self.start), 0)
     }
@@ -164,7 +171,7 @@ impl LocalLog {
         let done = rt.compute(move || {
             let index = reader.map(|(kv, keys)| keys.load(&kv, no, len));
             let index = index.unwrap_or_default();
-            let last = index.last().map_or(0, |it| u64::from(it.position));
+            let last = index.last().map_or(0, |entry| u64::from(entry.position));
             fill_page_cache(&file, last..len.min(last + UNINDEXED_BYTES_MAX));
             if let Some(read) = read {
                 fill_page_cache(&file, read_range(&index, read, len));

@@ -19,6 +19,8 @@ pub(crate) const SEGMENT_OFFSETS_MAX: u64 = i32::MAX as u64;
 const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 /// Up to this many segments, [`LocalLog::age_ms_min`] does not apply.
 const UNDELAYED_SEGMENTS_MAX: usize = 100;
+/// Each further segment delays a roll by age by this long.
+const AGE_MS_PER_SEGMENT: u64 = 1_000;
 
 impl LocalLog {
     /// Whether the active segment must be rolled before `batch` is appended. Unless the log
@@ -63,7 +65,7 @@ impl LocalLog {
         {
             return 0;
         }
-        1_000 * self.segments.len().saturating_sub(UNDELAYED_SEGMENTS_MAX) as u64
+        AGE_MS_PER_SEGMENT * self.segments.len().saturating_sub(UNDELAYED_SEGMENTS_MAX) as u64
     }
 
     /// Whether `segment.ms` has elapsed between the first batch's timestamp and `timestamp`, or by
@@ -96,7 +98,7 @@ impl LocalLog {
             // Segments with the same number and start offset must have the same header. In a new
             // log the header is rewritten (`rewrite_first_header`). Any other empty segment may be
             // the only evidence of a truncation, so a new segment replaces it.
-            let own = active.descriptor();
+            let own = active.boundary();
             let is_other = own.no == boundary.no && own != boundary && own.no != SegmentNo(0);
             return !active.is_empty() || boundary.no >= self.segments.next_no() || is_other;
         }

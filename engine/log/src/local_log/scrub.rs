@@ -110,7 +110,7 @@ impl SegmentScrub {
         self.chunk = found.map_err(|error| self.io_corruption(error))?;
         self.verifier
             .add(&self.chunk)
-            .map_err(|it| it.in_file(&file))?;
+            .map_err(|corruption| corruption.in_file(&file))?;
         self.at += self.chunk.len() as u64;
         if self.verifier.is_done() || self.chunk.len() < want || self.at == self.len {
             return self.verifier.clone().finish().map(Some);

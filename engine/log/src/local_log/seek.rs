@@ -52,30 +52,30 @@ impl LocalLog {
     ) -> Result<LocatedBatch, ReadError> {
         let wanted = delta(offset, segment.start);
         let found = |index: &PositionIndex| index.floor_offset(wanted);
-        let (mut hops, _) = self.scanner_from(segment, found)?;
+        let (mut scanner, _) = self.scanner_from(segment, found)?;
         loop {
-            match hops.next() {
+            match scanner.next() {
                 Ok(Some((at, head))) if head.end_offset() > offset => {
                     return Ok(LocatedBatch {
-                        file: hops.file().clone(),
+                        file: scanner.file().clone(),
                         at,
                         head,
                     });
                 }
                 Ok(Some(_)) => {}
-                Ok(None) => return Err(segment.missing(hops.at(), offset)),
-                Err(error) => return Err(segment.read_error(error)),
+                Ok(None) => return Err(segment.missing(scanner.at(), offset)),
+                Err(error) => return Err(segment.to_read_error(error)),
             }
         }
     }
 
-    /// Returns a scanner of `segment` that starts at the index entry selected by `pick`, and that
+    /// Returns a scanner of `segment` that starts at the index entry selected by `select`, and that
     /// entry. Without an entry it starts at the first batch. If the entry does not point to its
     /// batch, the index is rebuilt first.
     pub(crate) fn scanner_from(
         &self,
         segment: &Segment,
-        pick: impl Fn(&PositionIndex) -> Option<IndexEntry>,
+        select: impl Fn(&PositionIndex) -> Option<IndexEntry>,
     ) -> Result<(BatchScanner, Option<IndexEntry>), ReadError> {
         let file = segment.healthy_file()?;
         match self.ensure_index(segment, &file) {
@@ -83,17 +83,20 @@ impl LocalLog {
             Err(ReadError::Disk(_)) if segment.cache().index.is_some() => {}
             done => done?,
         }
-        let mut picked = segment.cache().index.as_ref().and_then(&pick);
+        let mut entry_found = segment.cache().index.as_ref().and_then(&select);
         // A packed file's index is its block table, which a corrupt block does not invalidate.
-        if let Some(entry) = picked
+        if let Some(entry) = entry_found
             && segment.packed.is_none()
-            && !segment.entry_is_valid(&file, entry)?
+            && !segment.is_entry_valid(&file, entry)?
         {
             self.index_store.delete_now(segment.no);
             self.build_index(segment, &file, PositionIndex::default())?;
-            picked = segment.cache().index.as_ref().and_then(&pick);
+            entry_found = segment.cache().index.as_ref().and_then(&select);
         }
-        Ok((walk(segment, &file, picked, self.dir.crc_seed), picked))
+        Ok((
+            scanner_at(segment, &file, entry_found, self.dir.crc_seed),
+            entry_found,
+        ))
     }
 
     /// Loads the segment's index into memory: valid entries come from the index store, the rest
@@ -132,7 +135,7 @@ impl LocalLog {
             let load = || keys.load(&kv, segment.no, segment.len);
             index = prefetched.get().cloned().unwrap_or_else(load);
             if let Some(last) = index.last()
-                && !matches!(segment.entry_is_valid(file, last), Ok(true))
+                && !matches!(segment.is_entry_valid(file, last), Ok(true))
             {
                 index = PositionIndex::default();
             }
@@ -149,23 +152,23 @@ impl LocalLog {
         mut index: PositionIndex,
     ) -> Result<(), ReadError> {
         let is_active = self.segments.is_active(segment);
-        let every = if is_active {
+        let interval_bytes = if is_active {
             self.config.index_bytes
         } else {
             KV_BYTES.get()
         };
         let last = index.last();
         let mut max = last.map_or(i64::MIN, |entry| entry.max_before);
-        let mut hops = walk(segment, file, last, self.dir.crc_seed);
+        let mut scanner = scanner_at(segment, file, last, self.dir.crc_seed);
         let mut failed = None;
         loop {
-            let (at, head) = match hops.next() {
+            let (at, head) = match scanner.next() {
                 Ok(Some(found)) => found,
                 Err(ScanError::Disk(error)) => {
                     failed = Some(error);
                     break;
                 }
-                Ok(None) if hops.reached_end() => break,
+                Ok(None) if scanner.reached_end() => break,
                 // The timestamps after the corruption are unknown, so use the upper bound.
                 Err(ScanError::Corrupt(_)) | Ok(None) => {
                     max = max.max(self.newest_possible_ms(segment));
@@ -178,7 +181,7 @@ impl LocalLog {
                     position: u32::try_from(at).unwrap_or(u32::MAX),
                     max_before: max,
                 },
-                every,
+                interval_bytes,
             );
             max = max.max(head.facts.max_timestamp);
         }
@@ -232,7 +235,7 @@ impl LocalLog {
 }
 
 /// Returns a scanner of `segment` that starts at the batch of `entry`, or at the first batch.
-fn walk(
+fn scanner_at(
     segment: &Segment,
     file: &SegmentFile,
     entry: Option<IndexEntry>,
@@ -242,6 +245,6 @@ fn walk(
         return BatchScanner::new(file, FIRST_BATCH_AT, segment.len, seed).until(segment.end);
     };
     let offset = segment.start.plus(entry.offset_delta.into());
-    let hops = BatchScanner::new(file, u64::from(entry.position), segment.len, seed);
-    hops.until(segment.end).starting(offset)
+    let scanner = BatchScanner::new(file, u64::from(entry.position), segment.len, seed);
+    scanner.until(segment.end).starting(offset)
 }

@@ -43,10 +43,13 @@ impl LocalLog {
             };
             is_expired(segment.end, newest)
         };
-        let live = self.segments.iter().filter(|it| it.end > self.start);
+        let live = self
+            .segments
+            .iter()
+            .filter(|segment| segment.end > self.start);
         live.take_while(is_old)
             .last()
-            .map_or(Offset::ZERO, |it| it.end)
+            .map_or(Offset::ZERO, |segment| segment.end)
     }
 }
 
@@ -71,17 +74,20 @@ impl<'a> TimestampSearch<'a> {
             if self.local.max_timestamp_of(segment)? < timestamp {
                 continue;
             }
-            let (mut hops, _) = self
+            let (mut scanner, _) = self
                 .local
                 .scanner_from(segment, |index| index.floor_time(timestamp))?;
-            while let Some((at, head)) = hops.next().map_err(|error| segment.read_error(error))? {
+            while let Some((at, head)) = scanner
+                .next()
+                .map_err(|error| segment.to_read_error(error))?
+            {
                 if head.base_offset() >= self.limit {
                     return Ok(None);
                 }
                 if head.facts.max_timestamp < timestamp || head.end_offset() <= self.local.start {
                     continue;
                 }
-                let found = self.record_for_time(segment, hops.file(), at, &head, timestamp)?;
+                let found = self.record_for_time(segment, scanner.file(), at, &head, timestamp)?;
                 if let Some((offset, timestamp)) = found {
                     let epoch = head.facts.leader_epoch;
                     let response = TimestampAndOffset {
@@ -92,8 +98,8 @@ impl<'a> TimestampSearch<'a> {
                     return Ok((offset < self.limit).then_some(response));
                 }
             }
-            if !hops.reached_end() {
-                return Err(segment.missing(hops.at(), segment.end));
+            if !scanner.reached_end() {
+                return Err(segment.missing(scanner.at(), segment.end));
             }
         }
         Ok(None)
@@ -146,9 +152,12 @@ impl<'a> TimestampSearch<'a> {
         Ok(None)
     }
 
-    /// The largest timestamp below `limit`, or -1 if there is none. `of` returns it for a segment
+    /// The largest timestamp below `limit`, or -1 if there is none. `max_timestamp_of` returns it for a segment
     /// that lies entirely between the log start and `limit`.
-    fn newest(&self, of: impl Fn(&Segment) -> Result<i64, ReadError>) -> Result<i64, ReadError> {
+    fn newest(
+        &self,
+        max_timestamp_of: impl Fn(&Segment) -> Result<i64, ReadError>,
+    ) -> Result<i64, ReadError> {
         let mut newest = -1;
         for segment in self.local.segments.iter() {
             if segment.start >= self.limit || segment.end <= self.local.start || segment.is_empty()
@@ -156,12 +165,12 @@ impl<'a> TimestampSearch<'a> {
                 continue;
             }
             let is_whole = segment.start >= self.local.start && segment.end <= self.limit;
-            let here = if is_whole {
-                of(segment)?
+            let segment_max = if is_whole {
+                max_timestamp_of(segment)?
             } else {
                 self.max_timestamp_in(segment, self.limit)?
             };
-            newest = newest.max(here);
+            newest = newest.max(segment_max);
         }
         Ok(newest)
     }
@@ -173,25 +182,28 @@ impl<'a> TimestampSearch<'a> {
         } else {
             self.local.start
         };
-        let (mut hops, entry) = self.local.scanner_from(segment, |index| {
+        let (mut scanner, entry) = self.local.scanner_from(segment, |index| {
             index.floor_offset(delta(from, segment.start))
         })?;
         let mut max = match entry {
             Some(entry) if segment.start >= self.local.start => entry.max_before.max(-1),
             _ => -1,
         };
-        while let Some((at, head)) = hops.next().map_err(|error| segment.read_error(error))? {
+        while let Some((at, head)) = scanner
+            .next()
+            .map_err(|error| segment.to_read_error(error))?
+        {
             if head.base_offset() >= limit {
                 return Ok(max);
             }
             if head.base_offset() >= self.local.start {
                 max = max.max(head.facts.max_timestamp);
             } else if head.end_offset() > self.local.start {
-                max = max.max(self.max_from_start(segment, hops.file(), at, &head)?);
+                max = max.max(self.max_from_start(segment, scanner.file(), at, &head)?);
             }
         }
-        if !hops.reached_end() {
-            return Err(segment.missing(hops.at(), segment.end));
+        if !scanner.reached_end() {
+            return Err(segment.missing(scanner.at(), segment.end));
         }
         Ok(max)
     }

@@ -66,12 +66,12 @@ impl LocalLog {
             return NO_TIMESTAMPS;
         };
         let found = self.scanner_from(segment, |index| index.floor_position(last, u32::MAX));
-        let Ok((mut hops, entry)) = found else {
+        let Ok((mut scanner, entry)) = found else {
             return unknown;
         };
         let first =
-            BatchScanner::new(hops.file(), FIRST_BATCH_AT, position, self.dir.crc_seed).next();
-        let mut stamps = Timestamps {
+            BatchScanner::new(scanner.file(), FIRST_BATCH_AT, position, self.dir.crc_seed).next();
+        let mut timestamps = Timestamps {
             max: entry.map_or(-1, |entry| entry.max_before.max(-1)),
             first: match first {
                 Ok(Some((_, head))) => head.facts.max_timestamp,
@@ -79,12 +79,12 @@ impl LocalLog {
             },
         };
         loop {
-            match hops.next() {
+            match scanner.next() {
                 Ok(Some((at, head))) if at < position => {
-                    stamps.max = stamps.max.max(head.facts.max_timestamp);
+                    timestamps.max = timestamps.max.max(head.facts.max_timestamp);
                 }
-                Ok(None) if !hops.reached_end() => return unknown,
-                Ok(_) => return stamps,
+                Ok(None) if !scanner.reached_end() => return unknown,
+                Ok(_) => return timestamps,
                 Err(_) => return unknown,
             }
         }

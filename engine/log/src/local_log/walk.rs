@@ -21,13 +21,13 @@ pub(crate) enum Step<'a> {
 }
 
 impl LocalLog {
-    /// Calls `see` for each batch in `[from, end)`. Corruption hides the rest of its segment; the
+    /// Calls `visit` for each batch in `[from, end)`. Corruption hides the rest of its segment; the
     /// scan continues with the next segment.
     pub(crate) fn walk(
         &self,
         from: Offset,
         end: Offset,
-        mut see: impl FnMut(Step<'_>),
+        mut visit: impl FnMut(Step<'_>),
     ) -> Result<(), LogError> {
         for segment in &self.segments[self.segments.index_at(from)..] {
             if segment.start >= end {
@@ -44,10 +44,13 @@ impl LocalLog {
                 // The file ends before this offset, or is corrupt.
                 Err(_) => segment.len,
             };
-            let mut hops =
+            let mut scanner =
                 BatchScanner::new(&file, start, segment.len, self.dir.crc_seed).until(segment.end);
             loop {
-                let head = match hops.next().map_err(|it| it.in_file(&segment.path())) {
+                let head = match scanner
+                    .next()
+                    .map_err(|error| error.in_file(&segment.path()))
+                {
                     Ok(Some((_, head))) => head,
                     // A device error may be transient: it must not hide any batch.
                     Err(ScanError::Disk(error)) => return Err(error.into()),
@@ -62,12 +65,12 @@ impl LocalLog {
                     return Ok(());
                 }
                 reached = head.end_offset();
-                see(Step::Batch(&head));
+                visit(Step::Batch(&head));
             }
             if reached < segment.end && segment.end <= self.start {
-                see(Step::Gap(segment.end));
+                visit(Step::Gap(segment.end));
             } else if reached < segment.end {
-                see(Step::Unreadable(reached, segment.end.min(end)));
+                visit(Step::Unreadable(reached, segment.end.min(end)));
             }
         }
         Ok(())

@@ -23,7 +23,7 @@ impl Log {
     #[must_use]
     pub fn cleaning_priority(&self, limits: &CleanLimits) -> Option<u32> {
         let planner = CleanerPlanner::new(&self.local, &self.compaction, limits);
-        planner.due_for_cleaning().map(|due| due.dirty_ppm)
+        planner.cleanable_range().map(|due| due.dirty_ppm)
     }
 
     /// Plans a pass if one is due. Its offset map takes at most `map_bytes_max` bytes.
@@ -34,7 +34,7 @@ impl Log {
         map_bytes_max: u64,
     ) -> Option<CleanerPass> {
         let planner = CleanerPlanner::new(&self.local, &self.compaction, limits);
-        let (due, config) = (planner.due_for_cleaning()?, self.local.config.compaction?);
+        let (due, config) = (planner.cleanable_range()?, self.local.config.compaction?);
         let retention_ms = i64::try_from(config.delete_retention_ms).unwrap_or(i64::MAX);
         let producers = producer_windows(&self.producers);
         plant!("cleaner-forgets-producers" => let producers = BTreeMap::new());
@@ -71,7 +71,7 @@ impl Log {
     /// [`CleanError::Changed`], [`CleanError::Read`].
     pub fn open_input(&self, pass: &CleanerPass, id: SegmentId) -> Result<PassInput, CleanError> {
         self.check_version(pass)?;
-        let segment = &self.local.segments[self.local.position_of(&[id])?];
+        let segment = &self.local.segments[self.local.index_of_inputs(&[id])?];
         let file = segment.healthy_file()?;
         let aborted = self.aborted_transactions(id.start, id.end)?;
         let reader = SegmentReader::new(file, segment.path(), id, self.local.dir.crc_seed);
@@ -101,7 +101,9 @@ impl Log {
         let mut state = self.compaction.state;
         state.extend_basis(pass.basis);
         state.purged = state.purged.max(stats.purged);
-        let is_synced = pass.basis.is_none_or(|it| it.end_offset <= self.synced());
+        let is_synced = pass
+            .basis
+            .is_none_or(|basis| basis.end_offset <= self.synced());
         Ok(self.compaction.set(state, &mut self.meta) && is_synced)
     }
 
@@ -140,7 +142,10 @@ fn producer_windows(producers: &ProducerState) -> BTreeMap<ProducerId, ProducerW
     let windows = producers.iter().map(|(id, entry)| {
         // Without batches in its epoch, a producer is known only from its markers.
         let first = entry.batches().first();
-        let (from, epoch) = (first.map_or(Offset::ZERO, |it| it.base_offset), entry.epoch);
+        let (from, epoch) = (
+            first.map_or(Offset::ZERO, |batch| batch.base_offset),
+            entry.epoch,
+        );
         (id, ProducerWindow { from, epoch })
     });
     windows.collect()

@@ -33,7 +33,7 @@ impl CleanLimits {
 }
 
 /// The range that is due for cleaning.
-pub(super) struct Due {
+pub(super) struct CleanableRange {
     pub(super) dirty_from: Offset,
     pub(super) end: Offset,
     /// The dirty share of the cleanable bytes, in parts per million.
@@ -61,7 +61,7 @@ impl<'a> CleanerPlanner<'a> {
     }
 
     /// The range to clean, if a pass is due: see [`crate::Log::cleaning_priority`].
-    pub(super) fn due_for_cleaning(&self) -> Option<Due> {
+    pub(super) fn cleanable_range(&self) -> Option<CleanableRange> {
         let config = self
             .local
             .config
@@ -69,14 +69,15 @@ impl<'a> CleanerPlanner<'a> {
             .filter(|_| self.local.failed.is_none())?;
         let sealed = self.live_sealed();
         let dirty_from = self.compaction.state.clean.max(sealed.first()?.start);
-        let stable = &sealed[..sealed.partition_point(|it| it.end <= self.limits.stable)];
+        let stable = &sealed[..sealed.partition_point(|segment| segment.end <= self.limits.stable)];
         if stable.last()?.end < dirty_from {
             return None;
         }
-        let (clean, dirty) = stable.split_at(stable.partition_point(|it| it.end <= dirty_from));
+        let (clean, dirty) =
+            stable.split_at(stable.partition_point(|segment| segment.end <= dirty_from));
         let is_old = |segment: &&Segment| self.is_past_min_lag(segment, &config);
         let dirty = &dirty[..dirty.iter().take_while(is_old).count()];
-        let bytes = |segments: &[Segment]| segments.iter().map(|it| it.len).sum::<u64>();
+        let bytes = |segments: &[Segment]| segments.iter().map(|segment| segment.len).sum::<u64>();
         let total = u128::from(bytes(clean) + bytes(dirty)).max(1);
         let dirty_ppm = (u128::from(bytes(dirty)) * 1_000_000).div_ceil(total) as u32;
         let mut end = dirty.last().map_or(dirty_from, |last| last.end);
@@ -90,7 +91,7 @@ impl<'a> CleanerPlanner<'a> {
             first.offset < self.purge_below() && first.delete_horizon <= self.limits.now_ms
         };
         let is_due = end > dirty_from || self.compaction.first_tombstone.is_some_and(may_purge);
-        is_due.then_some(Due {
+        is_due.then_some(CleanableRange {
             dirty_from,
             end,
             dirty_ppm,
@@ -114,13 +115,26 @@ impl<'a> CleanerPlanner<'a> {
         let (mut len, mut created_ms) = (0, 0);
         // Retention deletes a segment when its newest record expires, so merging without a bound
         // would keep the oldest records forever.
-        let span_ms_max = self.local.config.retention_ms.map_or(u64::MAX, |it| it / 2);
+        let span_ms_max = self
+            .local
+            .config
+            .retention_ms
+            .map_or(u64::MAX, |retention_ms| retention_ms / 2);
         // The merged file is plain until it is packed again.
         let mut len_max = self.local.config.segment_bytes;
-        if self.local.segments.iter().any(|it| it.packed.is_some()) {
+        if self
+            .local
+            .segments
+            .iter()
+            .any(|segment| segment.packed.is_some())
+        {
             len_max = len_max.min(self.local.packing().plain_bytes_max());
         }
-        for segment in self.live_sealed().iter().take_while(|it| it.start < end) {
+        for segment in self
+            .live_sealed()
+            .iter()
+            .take_while(|segment| segment.start < end)
+        {
             let fits = |group: &&mut Vec<SegmentId>| {
                 len + segment.len <= len_max
                     && segment.end.since(group[0].start) <= SEGMENT_OFFSETS_MAX
@@ -149,12 +163,12 @@ impl<'a> CleanerPlanner<'a> {
                 .local
                 .max_timestamp_of(segment)
                 .ok()
-                .filter(|it| *it >= 0);
+                .filter(|timestamp| *timestamp >= 0);
             // No record arrived after the roll. A later timestamp, or the upper bound that a failed
             // scan leaves, would hold back compaction on all replicas.
             let sealed_ms = self.local.segments.sealed_ms(segment);
             age_ms(
-                newest.map_or(sealed_ms, |it| it.min(sealed_ms)),
+                newest.map_or(sealed_ms, |timestamp| timestamp.min(sealed_ms)),
                 self.limits.now_ms,
             ) >= config.lag_ms_min
         }
@@ -164,8 +178,10 @@ impl<'a> CleanerPlanner<'a> {
     fn is_past_max_lag(&self, segment: &Segment, from: Offset, config: &CompactionConfig) -> bool {
         config.lag_ms_max.is_some_and(|lag_ms_max| {
             let found = self.local.seek(segment, from).ok();
-            let first = found.map(|it| it.head.facts.max_timestamp);
-            let first = first.filter(|it| *it >= 0).unwrap_or(segment.created_ms);
+            let first = found.map(|batch| batch.head.facts.max_timestamp);
+            let first = first
+                .filter(|timestamp| *timestamp >= 0)
+                .unwrap_or(segment.created_ms);
             age_ms(first, self.limits.now_ms) > lag_ms_max
         })
     }

@@ -48,7 +48,7 @@ impl Compaction {
         let Compaction {
             state, published, ..
         } = *self;
-        let clean = published.map_or(state.clean, |it| it.clean.min(state.clean));
+        let clean = published.map_or(state.clean, |published| published.clean.min(state.clean));
         CompactionState {
             clean,
             // Only an empty follower raises both at once, and it appends nothing before the fsync.
@@ -68,7 +68,7 @@ impl Compaction {
             meta.mark_dirty();
         }
         // A sync job in progress may be writing another state.
-        self.published == Some(state) && self.in_flight.is_none_or(|it| it == state)
+        self.published == Some(state) && self.in_flight.is_none_or(|in_flight| in_flight == state)
     }
 
     /// Makes the cleaner passes in progress fail with `CleanError::Changed`.
@@ -78,7 +78,8 @@ impl Compaction {
 
     /// Whether `partition.meta` may claim that more of the log is clean than is.
     pub(super) fn is_overstated(&self) -> bool {
-        self.published.is_none_or(|it| it.clean > self.state.clean)
+        self.published
+            .is_none_or(|published| published.clean > self.state.clean)
     }
 }
 
@@ -168,7 +169,11 @@ impl Log {
         files: &mut Files,
         is_clean: bool,
     ) {
-        let rewritten = self.local.segments.iter().rposition(|it| it.generation > 0);
+        let rewritten = self
+            .local
+            .segments
+            .iter()
+            .rposition(|segment| segment.generation > 0);
         if let Some(meta) = meta {
             self.compaction.state = meta.compaction;
             self.compaction.first_tombstone = meta.first_tombstone;
@@ -216,7 +221,7 @@ impl Log {
 
     /// If the leader's `bytes` start with a placeholder that this log ends in, returns them with the
     /// placeholder cut to start at the log end offset.
-    pub(super) fn cut_leading_gap(&self, bytes: &[u8]) -> Option<BytesMut> {
+    pub(super) fn trim_leading_placeholder(&self, bytes: &[u8]) -> Option<BytesMut> {
         if self.compaction.state.end() <= self.end() || self.local.start == self.end() {
             return None;
         }
@@ -225,16 +230,16 @@ impl Log {
         if !head.is_gap() || end <= head.base_offset() || end >= head.end_offset() {
             return None;
         }
-        let mut cut = BytesMut::with_capacity(bytes.len());
+        let mut trimmed = BytesMut::with_capacity(bytes.len());
         write_placeholder(
             self.local.dir.crc_seed,
             end..head.end_offset(),
             epoch,
             None,
-            &mut cut,
+            &mut trimmed,
         );
-        cut.extend_from_slice(bytes.get(head.len()..)?);
-        Some(cut)
+        trimmed.extend_from_slice(bytes.get(head.len()..)?);
+        Some(trimmed)
     }
 
     /// Like [`Log::repair_read`], for a replica that may not know the outcome of the transactions
@@ -274,7 +279,9 @@ impl Log {
                 break;
             }
             let aborted = self.aborted_transactions(base, end)?;
-            let is_aborted = aborted.iter().any(|it| it.producer == producer.id);
+            let is_aborted = aborted
+                .iter()
+                .any(|transaction| transaction.producer == producer.id);
             let survivors: Vec<_> = batch.frames().flatten().filter(|_| !is_aborted).collect();
             let edit = BatchEdit {
                 is_committed: true,

@@ -20,11 +20,11 @@ impl Log {
     /// After `Full` nothing changed. After any other error the log is offline: reopen it.
     pub fn reset_to(&mut self, start: Offset, now_ms: i64) -> Result<(), LogError> {
         self.ensure_writable("restart")?;
-        let is_there =
+        let is_reset_already =
             self.local.segments.len() == 1 && self.local.start == start && self.end() == start;
-        if !is_there {
-            let done = self.reset_segments(self.local.segments.next_no(), start, now_ms);
-            self.offline_unless_full(done.map_err(LogError::Disk))?;
+        if !is_reset_already {
+            let result = self.reset_segments(self.local.segments.next_no(), start, now_ms);
+            self.offline_unless_full(result.map_err(LogError::Disk))?;
             self.sync.block_appends();
         }
         self.clear_derived_state();
@@ -109,16 +109,16 @@ impl Log {
         Ok(())
     }
 
-    /// Takes the log offline if `done` is an I/O error other than `Full`, which changes nothing.
+    /// Takes the log offline if `result` is an I/O error other than `Full`, which changes nothing.
     pub(super) fn offline_unless_full<T>(
         &mut self,
-        done: Result<T, LogError>,
+        result: Result<T, LogError>,
     ) -> Result<T, LogError> {
-        if let Err(LogError::Disk(error)) = &done
+        if let Err(LogError::Disk(error)) = &result
             && error.kind != DiskErrorKind::Full
         {
             self.fail(error.clone());
         }
-        done
+        result
     }
 }

@@ -47,10 +47,10 @@ impl Journaled {
     pub(super) fn set_journal(&mut self, journal: Option<&Journal>) {
         self.is_enabled = journal.is_some();
         match journal {
-            Some(journal) => drop(
+            Some(journal) => {
                 self.buffer
-                    .get_or_insert_with(|| AppendBuffer::new(journal.clone())),
-            ),
+                    .get_or_insert_with(|| AppendBuffer::new(journal.clone()));
+            }
             None => self.request_fsync(),
         }
     }
@@ -63,7 +63,10 @@ impl Journaled {
 
     /// Whether the buffer has all `len` unsynced bytes.
     pub(super) fn has_buffered(&self, len: u64) -> bool {
-        let buffered = self.buffer.as_ref().map_or(0, |it| it.bytes().len() as u64);
+        let buffered = self
+            .buffer
+            .as_ref()
+            .map_or(0, |buffer| buffer.bytes().len() as u64);
         self.is_enabled && len > 0 && buffered == len
     }
 
@@ -85,11 +88,12 @@ impl Journaled {
 
     /// Whether replay could write to `segment` at or after `position`.
     pub(super) fn has_entries_after(&self, segment: SegmentNo, position: u64) -> bool {
-        (self.unreleased.as_ref()).is_some_and(|it| it.segment == segment && it.end > position)
+        (self.unreleased.as_ref())
+            .is_some_and(|entries| entries.segment == segment && entries.end > position)
     }
 
     /// Adds the buffer to `commit`, as the bytes after `synced` in `file`. `checkpoint` is the log's
-    /// current one. Returns false if the journal has no room.
+    /// current one. Returns false if the journal is full.
     pub(super) fn add_to(
         &mut self,
         commit: &mut Commit,
@@ -134,7 +138,10 @@ impl Journaled {
         self.unreleased.as_ref()?;
         let journal = self.buffer.as_ref()?.journal().clone();
         journal.begin_fsync(dir);
-        let releases = self.unreleased.take_if(|it| it.segment != active).is_some();
+        let releases = self
+            .unreleased
+            .take_if(|entries| entries.segment != active)
+            .is_some();
         plant!("sealed-segment-not-released" => let releases = false);
         Some(Reclaim { journal, releases })
     }

@@ -12,7 +12,7 @@ use super::sync_progress::SyncPoint;
 use crate::checkpoint::LogCheckpoint;
 use crate::config::OpenOptions;
 use crate::error::LogError;
-use crate::local_log::Active;
+use crate::local_log::ActiveState;
 use crate::partition_dir::Files;
 use crate::report::RecoveryReport;
 use crate::segments::Segments;
@@ -98,7 +98,7 @@ impl Log {
             // The epochs were unknown until the replay.
             log.compaction.state.basis = Some(log.epochs.epoch_end_at(log.compaction.state.end()));
         }
-        log.reconcile_start(&mut recovery);
+        log.restore_log_start(&mut recovery);
         log.local.probe_active_segment();
         for segment in log.local.segments.sealed_mut() {
             segment.cache_mut().file = None;
@@ -147,7 +147,7 @@ impl Log {
             producers_empty: checkpoint.producers_empty,
             epoch_newest: checkpoint.epoch_newest,
         });
-        self.local.active = Active::empty(checkpoint.synced);
+        self.local.active = ActiveState::empty(checkpoint.synced);
         self.local.active.max_timestamp = checkpoint.max_timestamp;
         self.local.active.first_timestamp = checkpoint.first_timestamp;
         let (is_empty, len, created_ms) = (
@@ -156,13 +156,13 @@ impl Log {
             self.local.segments.active().created_ms,
         );
         self.local.active.first_append_ms = (!is_empty).then_some(created_ms.min(now_ms));
-        self.local.active.kv_due = len;
+        self.local.active.stored_entry_due_at = len;
         self.local.segments.active_mut().cache_mut().verified = VerifiedRanges::from(len);
     }
 
     /// Advances the log start offset to the start of the first segment if earlier records were
     /// lost.
-    fn reconcile_start(&mut self, recovery: &mut Recovery) {
+    fn restore_log_start(&mut self, recovery: &mut Recovery) {
         let first = self.local.segments[0].start;
         if self.local.start < first {
             recovery.report.missing_end =

@@ -116,7 +116,7 @@ impl Log {
     /// [`CleanError::Changed`].
     pub fn check_packer(&self, packer: &SegmentPacker) -> Result<(), CleanError> {
         match packer.goal {
-            Goal::Complete { .. } => self.unchanged(packer.id, &packer.version).map(drop),
+            Goal::Complete { .. } => self.index_to_replace(packer.id, &packer.version).map(drop),
             Goal::Extend { .. } => self.local.index_of_version(&packer.version).map(drop),
         }
     }
@@ -144,7 +144,7 @@ impl Log {
     /// the log is reopened. A pass that only extends the partial file decides nothing.
     pub fn keep_plain(&mut self, packer: &SegmentPacker) {
         if let Goal::Complete { .. } = packer.goal
-            && let Ok(at) = self.unchanged(packer.id, &packer.version)
+            && let Ok(at) = self.index_to_replace(packer.id, &packer.version)
         {
             self.local.segments[at].stays_plain = true;
             self.local.segments[at].size.packed_estimate =
@@ -160,7 +160,7 @@ impl Log {
     /// [`CleanError::Changed`]. After [`CleanError::Write`] the log is offline, because it is
     /// unknown which file has the name, unless the packed file was missing.
     pub fn swap_packed(&mut self, mut new: PackedSegment) -> Result<(), CleanError> {
-        let at = self.unchanged(new.id, &new.version)?;
+        let at = self.index_to_replace(new.id, &new.version)?;
         let path = self.local.segments[at].path();
         let file = match new.temporary.rename() {
             Err(error) if error.kind == DiskErrorKind::NotFound => {
@@ -187,8 +187,8 @@ impl Log {
 
     fn segment_to_pack(&self, committed: Offset, now_ms: i64) -> Option<&Segment> {
         let due = self.local.packing().due_for_packing(committed, now_ms);
-        due.filter(|it| self.is_settled(it))
-            .min_by_key(|it| !it.is_backlog)
+        due.filter(|segment| self.is_settled(segment))
+            .min_by_key(|segment| !segment.is_backlog)
     }
 
     /// Whether `segment` and the header of the next one are durable, and no truncation is pending.
@@ -200,8 +200,8 @@ impl Log {
     }
 
     /// The index of segment `id`, if its file is still the one of `version` and may be replaced.
-    fn unchanged(&self, id: SegmentId, version: &Arc<()>) -> Result<usize, CleanError> {
-        let at = self.local.position_of(&[id])?;
+    fn index_to_replace(&self, id: SegmentId, version: &Arc<()>) -> Result<usize, CleanError> {
+        let at = self.local.index_of_inputs(&[id])?;
         let segment = &self.local.segments[at];
         let is_same = Arc::ptr_eq(&segment.version, version) && self.is_settled(segment);
         is_same.then_some(at).ok_or(CleanError::Changed)

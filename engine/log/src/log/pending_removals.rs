@@ -71,22 +71,25 @@ impl PendingRemovals {
         let Some(before) = segments.iter().rev().nth(1) else {
             return false;
         };
-        let is_cut =
-            |left: &Leftover| matches!(left, Leftover::Tail { no, .. } if *no == before.no);
-        segments.active().is_empty() && !self.restorable_leftovers().all(is_cut)
+        let is_its_tail =
+            |leftover: &Leftover| matches!(leftover, Leftover::Tail { no, .. } if *no == before.no);
+        segments.active().is_empty() && !self.restorable_leftovers().all(is_its_tail)
     }
 
     /// The start offsets of the deleted segments that a power loss could restore into the log.
     pub(super) fn restorable_starts(&self, durable_start: Offset) -> Vec<Offset> {
-        let restorable = self.deletes.iter().filter(|it| it.end > durable_start);
-        restorable.map(|it| it.start).collect()
+        let restorable = self
+            .deletes
+            .iter()
+            .filter(|delete| delete.end > durable_start);
+        restorable.map(|delete| delete.start).collect()
     }
 
     /// The time at which [`PendingRemovals::remove_due`] next has work.
     pub(super) fn due_ms(&self, durable_start: Offset, sync_count: u64) -> Option<i64> {
         let deletes = self.deletes.iter();
-        let removable = deletes.filter(|it| self.may_remove(it, durable_start, sync_count));
-        removable.map(|it| it.due_ms).min()
+        let removable = deletes.filter(|delete| self.may_remove(delete, durable_start, sync_count));
+        removable.map(|delete| delete.due_ms).min()
     }
 
     /// Adds the bytes of segment `no` from position `len` on as a leftover.
@@ -188,7 +191,7 @@ impl PendingRemovals {
     /// No removal waits for more than the sync job in progress and the next one.
     #[track_caller]
     fn check(&self, sync_count: u64) {
-        let deletes = self.deletes.iter().map(|it| it.sync_count);
+        let deletes = self.deletes.iter().map(|delete| delete.sync_count);
         let awaited = deletes.fold(self.leftovers_gone_at, u64::max);
         assert!(
             awaited <= sync_count + 2,

@@ -110,7 +110,9 @@ impl ProducerHistory<'_> {
     ) -> Result<Arc<SegmentAborts>, ReadError> {
         let (start, end) = (segment.start.max(self.transactions_start()), segment.end);
         let cached = segment.cache().aborts.clone();
-        if let Some(cached) = cached.filter(|it| it.index.from <= start && it.end == end) {
+        if let Some(cached) =
+            cached.filter(|aborts| aborts.index.from <= start && aborts.end == end)
+        {
             return Ok(cached);
         }
         let transactions = self.transactions_at(start, end)?;
@@ -132,7 +134,7 @@ impl ProducerHistory<'_> {
     ) -> Result<Transactions, ReadError> {
         let floor = self.transactions_start();
         let covers = |index: &AbortIndex| {
-            index.from <= start && index.unknown.is_none_or(|it| it.end <= floor)
+            index.from <= start && index.unknown.is_none_or(|unknown| unknown.end <= floor)
         };
         match self.producers_at(end, |state| covers(&state.transactions.index)) {
             Ok(producers) => Ok(producers.transactions),
@@ -169,9 +171,9 @@ impl ProducerHistory<'_> {
             return is_deleted;
         }
         let len = found.head.len().min(64);
-        let print = found.file.view(found.at, len);
-        let print = print.map(|bytes| fingerprint(&bytes));
+        let found_fingerprint = found.file.view(found.at, len);
+        let found_fingerprint = found_fingerprint.map(|bytes| fingerprint(&bytes));
         let is_unknown = is_deleted && snapshot.fingerprint == 0;
-        end == snapshot.offset && (is_unknown || print == Ok(snapshot.fingerprint))
+        end == snapshot.offset && (is_unknown || found_fingerprint == Ok(snapshot.fingerprint))
     }
 }

@@ -39,7 +39,10 @@ impl Log {
             if first == Offset::ZERO || self.ensure_snapshot_covers(first, offset) {
                 rebuilt = self.history().producers_at(offset, |_| true).ok();
             }
-            if rebuilt.as_ref().is_none_or(|it| it.missing_from.is_some()) {
+            if rebuilt
+                .as_ref()
+                .is_none_or(|state| state.missing_from.is_some())
+            {
                 // Under load a follower may never be at the log end, but it passes a snapshot.
                 self.ensure_snapshot_covers(Offset(offset.0 + 1), Offset::MAX);
                 return None;
@@ -64,7 +67,8 @@ impl Log {
         let is_wanted =
             self.local.failed.is_none() && self.producers.missing_from == Some(page.from);
         let snapshot = producer_state::decode(&page.snapshot);
-        let Some(mut snapshot) = snapshot.filter(|it| is_wanted && it.offset == end) else {
+        let Some(mut snapshot) = snapshot.filter(|snapshot| is_wanted && snapshot.offset == end)
+        else {
             return false;
         };
         if end < self.history().transactions_start() {
@@ -89,7 +93,13 @@ impl Log {
         self.sync.invalidate_job();
         self.take_snapshot();
         let end = self.end();
-        if end > Offset::ZERO && self.snapshots.pending.iter().all(|it| it.0 != end) {
+        if end > Offset::ZERO
+            && self
+                .snapshots
+                .pending
+                .iter()
+                .all(|pending| pending.0 != end)
+        {
             self.producers.missing_from = Some(ProducerId(0));
         }
     }

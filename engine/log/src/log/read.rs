@@ -162,20 +162,20 @@ impl Segment {
             .cache()
             .index
             .as_ref()
-            .and_then(|i| i.floor_position(target, limit_delta));
+            .and_then(|index| index.floor_position(target, limit_delta));
         if let Some(entry) = entry
             && u64::from(entry.position) > fits.0
-            && self.entry_is_valid(&first.file, entry) == Ok(true)
+            && self.is_entry_valid(&first.file, entry) == Ok(true)
         {
             fits = (
                 u64::from(entry.position),
                 self.start.plus(entry.offset_delta.into()),
             );
         }
-        let mut hops =
+        let mut scanner =
             BatchScanner::new(&first.file, fits.0, self.len, self.dir.crc_seed).until(self.end);
         // Corruption ends the slice here. The next read starts at it and reports it.
-        while let Ok(Some((at, head))) = hops.next() {
+        while let Ok(Some((at, head))) = scanner.next() {
             let end_at = at + head.len() as u64;
             if end_at > target || head.end_offset() > limit {
                 break;
@@ -238,22 +238,22 @@ impl UnverifiedSlice {
             return Ok(slice);
         };
         let at = slice.position.0;
-        let mut good = 0;
+        let mut valid_len = 0;
         let mut end = slice.base;
-        while good < slice.bytes.len() {
-            let batch_at = Position(at + good as u64);
-            let checked = match StoredBatch::parse(&slice.bytes[good..], batch_at, seed) {
+        while valid_len < slice.bytes.len() {
+            let batch_at = Position(at + valid_len as u64);
+            let checked = match StoredBatch::parse(&slice.bytes[valid_len..], batch_at, seed) {
                 Ok(Some(batch)) => batch.verify().map(|()| Some(batch.head)),
                 other => other.map(|_| None),
             };
             match checked {
                 // The batch is valid, but its offset is not contiguous with the previous batch.
-                Ok(Some(head)) if good > 0 && head.base_offset() != end => break,
+                Ok(Some(head)) if valid_len > 0 && head.base_offset() != end => break,
                 Ok(Some(head)) => {
-                    good += head.len();
+                    valid_len += head.len();
                     end = head.end_offset();
                 }
-                Ok(None) if good == 0 => {
+                Ok(None) if valid_len == 0 => {
                     return Err(ReadError::Missing {
                         segment: slice.segment,
                         file: path,
@@ -261,15 +261,15 @@ impl UnverifiedSlice {
                         offset: slice.base,
                     });
                 }
-                Err(corrupt) if good == 0 => {
+                Err(corrupt) if valid_len == 0 => {
                     return Err(ReadError::of_frame(slice.segment, path, corrupt));
                 }
                 Ok(None) | Err(_) => break,
             }
         }
-        slice.bytes.truncate(good);
+        slice.bytes.truncate(valid_len);
         slice.end = end;
-        verified.add(at, at + good as u64);
+        verified.add(at, at + valid_len as u64);
         Ok(slice)
     }
 }

@@ -10,7 +10,7 @@ use super::sync_progress::SyncPoint;
 use crate::checkpoint::LogCheckpoint;
 use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
-use crate::local_log::{Active, LocalLog};
+use crate::local_log::{ActiveState, LocalLog};
 use crate::meta::PartitionMeta;
 use crate::partition_dir::Files;
 use crate::report::RecoveryReport;
@@ -67,10 +67,10 @@ impl Recovery {
     }
 
     /// Limits the checkpoint to the offset at which the log was later truncated.
-    fn clamp_checkpoint(&mut self, cut: Offset) {
-        self.snapshots_synced = self.snapshots_synced.min(cut);
+    fn clamp_checkpoint(&mut self, truncated_to: Offset) {
+        self.snapshots_synced = self.snapshots_synced.min(truncated_to);
         if let Some(checkpoint) = &mut self.checkpoint {
-            checkpoint.synced = cut;
+            checkpoint.synced = truncated_to;
             checkpoint.producers_empty = false;
         }
     }
@@ -93,10 +93,10 @@ impl Recovery {
             let known = meta.epochs.newest();
             known < newest || (self.report.clean && known != newest)
         };
-        let is_there = meta.is_some();
+        let has_meta = meta.is_some();
         let mut epochs = match meta.filter(|meta| !is_stale(meta)) {
             Some(meta) => meta.epochs.clone(),
-            None if is_there
+            None if has_meta
                 || self.checkpoint.is_none()
                 || newest.is_some_and(|newest| newest.0 > 0)
                 || self.report.meta_rebuilt =>
@@ -125,7 +125,7 @@ impl Recovery {
         position: u64,
         mut offset: Offset,
         next: Option<Offset>,
-        active: &mut Active,
+        active: &mut ActiveState,
     ) -> Result<ValidPrefix, LogError> {
         if segment.broken.is_some() {
             return Ok(ValidPrefix {
@@ -155,7 +155,7 @@ impl Recovery {
                 }
                 rewriter.accept(&head).map(|()| Some(head))
             });
-            match accepted.map_err(|it| it.in_file(&segment.path())) {
+            match accepted.map_err(|error| error.in_file(&segment.path())) {
                 Ok(Some(head)) => {
                     on_scanned(active, &head, batch_at);
                     (offset, epoch) = (head.end_offset(), head.facts.leader_epoch);
@@ -165,14 +165,14 @@ impl Recovery {
                 Err(ScanError::Disk(error)) => return Err(error.into()),
             }
         };
-        let good = rewriter.at();
+        let valid_len = rewriter.at();
         self.report.no_space |= !rewriter.finish()?;
-        self.report.scanned_bytes += good - position;
+        self.report.scanned_bytes += valid_len - position;
         if !self.page_cache_trusted {
-            self.report.rewritten_bytes += good - position;
+            self.report.rewritten_bytes += valid_len - position;
         }
         Ok(ValidPrefix {
-            len: good,
+            len: valid_len,
             end: offset,
             corruption,
         })
@@ -196,9 +196,9 @@ impl Log {
             Some(point) => is_lost(&self.local, &point, 0) || (point.position == 0 && !files.meta),
             None => !files.meta,
         };
-        let is_behind_loss =
+        let follows_loss =
             |first: &Segment| first.start > self.local.start && !self.meta.covers(first.no);
-        if never_synced && self.local.segments.first().is_some_and(is_behind_loss) {
+        if never_synced && self.local.segments.first().is_some_and(follows_loss) {
             self.drop_segments_from(0, recovery)?;
         }
         if self.local.segments.is_empty() {
@@ -223,7 +223,7 @@ impl Log {
             .checkpoint
             .and_then(|point| truncation_since(&self.local, &point));
         if let Some(at) = recovery.truncated_at {
-            if self.trim_before(at) {
+            if self.trim_truncated_tail(at) {
                 recovery.clamp_checkpoint(self.local.segments[at].start);
             } else {
                 recovery.truncated_at = None;
@@ -233,8 +233,9 @@ impl Log {
         let mut point = RecoveryPoint::find(&self.local, recovery);
         // Nothing was synced in this segment. It may follow a truncation that only an earlier run
         // knew about.
-        let may_follow_cut = recovery.truncated_at.is_none() && !point.durable && point.at > 0;
-        if may_follow_cut && !self.trim_before(point.at) {
+        let may_follow_truncation =
+            recovery.truncated_at.is_none() && !point.durable && point.at > 0;
+        if may_follow_truncation && !self.trim_truncated_tail(point.at) {
             self.drop_segments_from(point.at, recovery)?;
             point = RecoveryPoint::find(&self.local, recovery);
         }
@@ -284,9 +285,12 @@ impl Log {
     ///
     /// Returns false if `at` starts inside a batch. Then its predecessor was lost, neither segment
     /// was durable, and the caller undoes the truncation.
-    fn trim_before(&mut self, at: usize) -> bool {
-        let cut = self.local.segments[at].start;
-        let Some(before) = at.checked_sub(1).filter(|_| cut > self.local.start) else {
+    fn trim_truncated_tail(&mut self, at: usize) -> bool {
+        let truncated_to = self.local.segments[at].start;
+        let Some(before) = at
+            .checked_sub(1)
+            .filter(|_| truncated_to > self.local.start)
+        else {
             return true;
         };
         let segment = &self.local.segments[before];
@@ -294,11 +298,11 @@ impl Log {
         let Ok((len, end)) = self.local.content_end(segment) else {
             return true;
         };
-        if end <= cut && len < file_len {
+        if end <= truncated_to && len < file_len {
             self.local.segments[before].len = len;
             self.removals.add_tail(no, len, true);
         }
-        end <= cut
+        end <= truncated_to
     }
 
     /// Verifies every batch from `point` on, and ends the log before the first torn or corrupt one.
@@ -311,7 +315,7 @@ impl Log {
         let synced_in = recovery.checkpoint.filter(|point| point.position > 0);
         let mut offset = point.offset;
         let mut at = point.at;
-        let mut active = Active::empty(offset);
+        let mut active = ActiveState::empty(offset);
         active.max_timestamp = point.max_timestamp;
         active.first_timestamp = point.first_timestamp;
         let mut position = point.position;
@@ -323,7 +327,7 @@ impl Log {
                 recovery.report.no_space |= !rewrite_header(&file)?;
             }
             let ValidPrefix {
-                len: good,
+                len: valid_len,
                 end,
                 corruption,
             } = recovery.scan_segment(
@@ -336,37 +340,37 @@ impl Log {
             let file_len = self.local.segments[at].len;
             let segment = &mut self.local.segments[at];
             offset = end;
-            segment.len = good;
+            segment.len = valid_len;
             segment.end = end;
             let created_ms = segment.created_ms;
             let has_data = !segment.is_empty();
             segment.cache_mut().verified = VerifiedRanges::from(position);
             active.first_append_ms = has_data.then_some(created_ms.min(recovery.now_ms));
-            active.kv_due = good;
+            active.stored_entry_due_at = valid_len;
             // An earlier recovery found synced records missing, and continued the log after the
             // gap.
-            let is_behind_loss = |next: &Segment| {
+            let follows_loss = |next: &Segment| {
                 let synced = synced_in.filter(|point| point.segment < next.no);
                 next.start > offset && synced.is_some_and(|point| point.synced == next.start)
             };
-            let joins = |next: &Segment| {
-                next.broken.is_none() && (next.start == offset || is_behind_loss(next))
+            let is_contiguous = |next: &Segment| {
+                next.broken.is_none() && (next.start == offset || follows_loss(next))
             };
-            let goes_on = self.local.segments.get(at + 1).is_some_and(joins);
+            let continues = self.local.segments.get(at + 1).is_some_and(is_contiguous);
             // A power loss may restore some files of deleted segments but not others.
             let is_deleted = |next: &Segment| next.start <= self.local.start;
-            if !goes_on && self.local.segments.get(at + 1).is_some_and(is_deleted) {
+            if !continues && self.local.segments.get(at + 1).is_some_and(is_deleted) {
                 for old in self.local.segments.remove_range(..=at) {
                     self.discard_segment(&old);
                 }
                 point = RecoveryPoint::start_of(&self.local, 0);
                 (at, position, offset) = (0, point.position, point.offset);
-                active = Active::empty(offset);
+                active = ActiveState::empty(offset);
                 continue;
             }
-            if !goes_on {
-                recovery.report.truncated_bytes += file_len - good;
-                if file_len > good {
+            if !continues {
+                recovery.report.truncated_bytes += file_len - valid_len;
+                if file_len > valid_len {
                     let path = self.local.segments[at].path();
                     recovery.report.truncated_at = corruption.map(|corrupt| (path, corrupt));
                 }
@@ -374,18 +378,18 @@ impl Log {
                 self.drop_segments_from(at + 1, recovery)?;
                 return Ok(point);
             }
-            if file_len > good {
+            if file_len > valid_len {
                 let segment = &self.local.segments[at];
                 let file = segment.file()?;
-                let has_records = has_batch_at(&file, good, file_len, self.local.dir.crc_seed);
-                self.removals.add_tail(segment.no, good, has_records);
+                let has_records = has_batch_at(&file, valid_len, file_len, self.local.dir.crc_seed);
+                self.removals.add_tail(segment.no, valid_len, has_records);
             }
             self.local.segments[at].cache_mut().max_timestamp = Some(active.max_timestamp);
             offset = self.local.segments[at + 1].start;
             self.local.segments[at].end = offset;
             at += 1;
             position = FIRST_BATCH_AT;
-            active = Active::empty(offset);
+            active = ActiveState::empty(offset);
         }
     }
 
@@ -408,7 +412,7 @@ impl Log {
 }
 
 /// Updates the state of the active segment with a scanned batch.
-fn on_scanned(active: &mut Active, head: &BatchHead, batch_at: u64) {
+fn on_scanned(active: &mut ActiveState, head: &BatchHead, batch_at: u64) {
     if batch_at == FIRST_BATCH_AT {
         active.first_timestamp = head.facts.max_timestamp;
     }

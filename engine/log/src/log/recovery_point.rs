@@ -26,7 +26,11 @@ impl RecoveryPoint {
         let point = Self::checkpointed(local, recovery);
         // A rewritten segment is durable, and so is everything before it. The checkpoint's position
         // may be one in the file that it replaced.
-        match local.segments.iter().rposition(|it| it.generation > 0) {
+        match local
+            .segments
+            .iter()
+            .rposition(|segment| segment.generation > 0)
+        {
             Some(at) if at >= point.at => {
                 Self::start_of(local, (at + 1).min(local.segments.len() - 1))
             }
@@ -69,10 +73,10 @@ impl RecoveryPoint {
         if at > 0 && is_lost(local, &checkpoint, at) {
             return start_of(at - 1);
         }
-        let is_there = segment.no == checkpoint.segment
+        let has_position = segment.no == checkpoint.segment
             && segment.len >= checkpoint.position
             && checkpoint.position >= FIRST_BATCH_AT;
-        if !is_there {
+        if !has_position {
             return start_of(at);
         }
         Self {
@@ -99,12 +103,12 @@ pub(super) fn is_lost(local: &LocalLog, checkpoint: &LogCheckpoint, at: usize) -
 /// one. Such a segment is newer than the checkpoint's segment, and starts before its synced
 /// offset.
 pub(super) fn truncation_since(local: &LocalLog, checkpoint: &LogCheckpoint) -> Option<usize> {
-    let is_behind_cut = |segment: &Segment| {
+    let follows_truncation = |segment: &Segment| {
         segment.no > checkpoint.segment
             && segment.start < checkpoint.synced
             && segment.broken.is_none()
     };
     (checkpoint.position > 0)
-        .then(|| local.segments.iter().position(is_behind_cut))
+        .then(|| local.segments.iter().position(follows_truncation))
         .flatten()
 }

@@ -68,7 +68,7 @@ pub(crate) struct TempFile {
 }
 
 impl Replacement {
-    /// Creates a temporary file in the partition's directory for the segment `wanted`. Its batches
+    /// Creates a temporary file in the partition's directory for the segment `expected`. Its batches
     /// are verified with `seed`.
     ///
     /// # Errors
@@ -80,15 +80,15 @@ impl Replacement {
             topic: topic_id,
             partition,
         }: TopicIdPartition,
-        wanted: SealedSegment,
+        expected: SealedSegment,
         seed: CrcSeed,
     ) -> Result<Self, DiskError> {
-        let (temporary, file) = TempFile::create(disk, dir, wanted.no, REPAIR_SUFFIX)?;
+        let (temporary, file) = TempFile::create(disk, dir, expected.no, REPAIR_SUFFIX)?;
         Ok(Self {
             topic_id,
             partition,
-            expected: wanted,
-            verifier: SegmentVerifier::new(wanted.start, wanted.end, seed),
+            expected,
+            verifier: SegmentVerifier::new(expected.start, expected.end, seed),
             temporary,
             file,
         })
@@ -208,20 +208,21 @@ impl Drop for TempFile {
 }
 
 impl Log {
-    /// Starts a replacement file for the corrupt segment that the metadata describes as `wanted`.
+    /// Starts a replacement file for the corrupt segment that the metadata describes as `expected`.
     ///
     /// # Errors
     /// [`ReplaceError::Changed`], [`ReplaceError::Disk`].
-    pub fn replacement(&self, wanted: SealedSegment) -> Result<Replacement, ReplaceError> {
-        if !self.may_replace_file(&wanted) {
-            return Err(ReplaceError::Changed(wanted.no));
+    pub fn replacement(&self, expected: SealedSegment) -> Result<Replacement, ReplaceError> {
+        if !self.may_replace_file(&expected) {
+            return Err(ReplaceError::Changed(expected.no));
         }
-        let of = TopicIdPartition::new(self.local.dir.topic_id, self.local.dir.name.partition);
+        let partition =
+            TopicIdPartition::new(self.local.dir.topic_id, self.local.dir.name.partition);
         Ok(Replacement::new(
             &self.local.dir.disk,
             &self.local.dir.path,
-            of,
-            wanted,
+            partition,
+            expected,
             self.local.dir.crc_seed,
         )?)
     }
@@ -232,17 +233,17 @@ impl Log {
     /// # Errors
     /// [`ReplaceError::Changed`], [`ReplaceError::Disk`].
     pub fn replace(&mut self, new: SyncedReplacement) -> Result<(), ReplaceError> {
-        let wanted = new.expected;
-        if !self.may_replace_file(&wanted) {
-            return Err(ReplaceError::Changed(wanted.no));
+        let expected = new.expected;
+        if !self.may_replace_file(&expected) {
+            return Err(ReplaceError::Changed(expected.no));
         }
         self.dirty.mark_dir();
         // If `partition.meta` was also lost, the epoch cache was rebuilt without the corrupt
         // records.
-        self.merge_epochs(&new.epochs, wanted.no, wanted.start, wanted.end);
+        self.merge_epochs(&new.epochs, expected.no, expected.start, expected.end);
         let published = new.publish();
-        let len = published.is_ok().then_some(wanted.bytes.into());
-        self.local.reload_segment(wanted.no, len);
+        let len = published.is_ok().then_some(expected.bytes.into());
+        self.local.reload_segment(expected.no, len);
         self.check();
         Ok(published?)
     }
@@ -255,19 +256,22 @@ impl Log {
             .local
             .dir
             .open_segment_file(no, &self.local.config.packing.blocks)
-            .map(|it| it.packed_len().is_some());
+            .map(|file| file.packed_len().is_some());
         // After I/O errors during a swap or a repair, the format may have been mistaken.
-        let is_mistaken = |one: &Segment| is_packed == Ok(one.packed.is_none());
-        let broken =
-            segments.find(|one| one.no == no && (one.broken.is_some() || is_mistaken(one)));
-        if let Some((len, start, end)) = broken.map(|one| (one.len, one.start, one.end)) {
+        let has_wrong_format = |segment: &Segment| is_packed == Ok(segment.packed.is_none());
+        let broken = segments.find(|segment| {
+            segment.no == no && (segment.broken.is_some() || has_wrong_format(segment))
+        });
+        if let Some((len, start, end)) =
+            broken.map(|segment| (segment.len, segment.start, segment.end))
+        {
             self.local.reload_segment(no, Some(len));
             self.check();
             let len = self
                 .local
                 .segments
                 .find_sealed(no)
-                .map_or(len, |one| one.len);
+                .map_or(len, |segment| segment.len);
             // The epoch cache was loaded without this segment.
             let epochs = self
                 .local
@@ -276,10 +280,15 @@ impl Log {
             self.merge_epochs(&epochs, no, start, end);
         }
         // Corruption that stopped packing or shortened the block table was only a bad read.
-        for one in self.local.segments.iter_mut().filter(|one| one.no == no) {
-            one.stays_plain = false;
-            if one.packed.is_some() {
-                let cache = one.cache_mut();
+        for segment in self
+            .local
+            .segments
+            .iter_mut()
+            .filter(|segment| segment.no == no)
+        {
+            segment.stays_plain = false;
+            if segment.packed.is_some() {
+                let cache = segment.cache_mut();
                 (cache.file, cache.index) = (None, None);
             }
         }
@@ -299,36 +308,42 @@ impl Log {
         let mut changed = self.epochs.merge_segment(found, start, end)
             || end == self.end() && self.epochs.fill_if_empty(found);
         self.meta.mark_dirty_if(changed);
-        let at = self.local.segments.iter().position(|one| one.no == no);
+        let at = self
+            .local
+            .segments
+            .iter()
+            .position(|segment| segment.no == no);
         let mut before = at.unwrap_or(0);
         // The epochs of a previously repaired earlier segment may fit only now.
         while changed && before > 0 && self.local.segments[before - 1].broken.is_none() {
             before -= 1;
-            let one = &self.local.segments[before];
+            let segment = &self.local.segments[before];
             let found = self.local.dir.epochs_of(
-                one.no,
-                one.len,
-                one.end,
+                segment.no,
+                segment.len,
+                segment.end,
                 &self.local.config.packing.blocks,
             );
-            changed = self.epochs.merge_segment(&found, one.start, one.end);
+            changed = self
+                .epochs
+                .merge_segment(&found, segment.start, segment.end);
         }
         self.epochs.truncate_start(self.local.start);
     }
 
-    /// Whether `wanted` is a sealed segment of this log that recovery will not scan again and that
+    /// Whether `expected` is a sealed segment of this log that recovery will not scan again and that
     /// has no pending truncation. A compacted log is repaired through [`Log::swap_segment`].
-    fn may_replace_file(&self, wanted: &SealedSegment) -> bool {
+    fn may_replace_file(&self, expected: &SealedSegment) -> bool {
         let same = self
             .local
             .segments
-            .find_sealed(wanted.no)
-            .is_some_and(|segment| wanted.is(segment.no, segment.start, segment.end));
-        let is_settled = !self.removals.has_leftovers() && !self.dirty.has_truncated(wanted.no);
+            .find_sealed(expected.no)
+            .is_some_and(|segment| expected.is(segment.no, segment.start, segment.end));
+        let is_settled = !self.removals.has_leftovers() && !self.dirty.has_truncated(expected.no);
         let is_original = self.compaction.state.basis.is_none();
         same && is_settled
             && is_original
             && self.local.failed.is_none()
-            && wanted.no < self.sync.point().segment
+            && expected.no < self.sync.point().segment
     }
 }

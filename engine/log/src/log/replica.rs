@@ -58,7 +58,7 @@ impl Log {
         }
         let slice = found.verify()?;
         Ok(ReplicaSlice {
-            segment: segment.descriptor(),
+            segment: segment.boundary(),
             bytes: slice.bytes,
             end: slice.end,
         })
@@ -110,8 +110,8 @@ impl Log {
         if self.sync.blocks_appends() {
             return Err(ReplicaError::Unsynced);
         }
-        let cut = self.cut_leading_gap(bytes);
-        let bytes = cut.as_deref().unwrap_or(bytes);
+        let trimmed = self.trim_leading_placeholder(bytes);
+        let bytes = trimmed.as_deref().unwrap_or(bytes);
         let heads = check_batches(bytes, epoch_max, self.local.dir.crc_seed)?;
         let start = self.local.start;
         let rolled = self.prepare_segment(segment, &heads, bytes.len(), now_ms)?;
@@ -154,9 +154,9 @@ impl Log {
         if len as u64 > SEGMENT_BYTES_MAX - FIRST_BATCH_AT || last.since(at) > SEGMENT_OFFSETS_MAX {
             return Err(ReplicaError::TooLarge { bytes: len });
         }
-        let not_next = |expected, found| Err(ReplicaError::UnexpectedOffset { expected, found });
+        let unexpected = |expected, found| Err(ReplicaError::UnexpectedOffset { expected, found });
         if boundary.start > at {
-            return not_next(at, boundary.start);
+            return unexpected(at, boundary.start);
         }
         let opened = if at == end {
             if let (Some(known), Some(first)) = (self.epochs.newest(), heads.first())
@@ -173,7 +173,7 @@ impl Log {
         } else {
             let holds_start = heads.first().is_some_and(|first| first.end_offset() > end);
             if self.local.start < end || !holds_start && at < end {
-                return not_next(end, at);
+                return unexpected(end, at);
             }
             // If the log were reset to the batch's offset and then had no space for the batch, it
             // could end before committed records.
@@ -208,7 +208,7 @@ impl Log {
         now_ms: i64,
     ) -> Result<bool, DiskError> {
         let (own, next) = (
-            self.local.segments.active().descriptor(),
+            self.local.segments.active().boundary(),
             self.local.segments.next_no(),
         );
         let is_leaders = boundary.start == self.end();
@@ -225,7 +225,7 @@ impl Log {
     /// Rewrites the header of segment 0 with the leader's creation time. The log has never had a
     /// record.
     fn rewrite_first_header(&mut self, created_ms: i64) -> Result<(), DiskError> {
-        let SegmentBoundary { no, start, .. } = self.local.segments.active().descriptor();
+        let SegmentBoundary { no, start, .. } = self.local.segments.active().boundary();
         let header = self.local.dir.header(no, start, created_ms).encode();
         let file = self.local.segments.active().file()?;
         file.truncate(0)?;

@@ -40,39 +40,39 @@ impl Log {
         limit: Offset,
         now_ms: i64,
     ) -> RetentionOutcome {
-        let mut retained = RetentionOutcome::default();
+        let mut outcome = RetentionOutcome::default();
         let before = before.max(self.local.start).min(limit);
         self.meta.retry();
         while self.local.failed.is_none() && self.local.segments[0].end <= before {
             if self.local.segments.len() == 1 {
                 match self.roll(now_ms) {
-                    Ok(true) => retained.rolled = true,
+                    Ok(true) => outcome.rolled = true,
                     Ok(false) | Err(_) => break,
                 }
             }
-            if !self.try_delete_first(limit, now_ms, &mut retained) {
+            if !self.try_delete_first(limit, now_ms, &mut outcome) {
                 break;
             }
         }
-        retained.files = self.remove_pending_deletes(now_ms);
+        outcome.files = self.remove_pending_deletes(now_ms);
         self.check();
-        retained
+        outcome
     }
 
     /// Like [`Log::apply_retention`] for a follower: never rolls, and deletes only segments that
     /// end below the log start, which [`Log::follow_start`] advances. Call it at the time that
     /// [`Log::due_below_start`] returns.
     pub fn delete_segments_below_start(&mut self, limit: Offset, now_ms: i64) -> RetentionOutcome {
-        let mut retained = RetentionOutcome::default();
+        let mut outcome = RetentionOutcome::default();
         self.meta.retry();
         if self.local.failed.is_none() {
             while self.local.first_is_below_start()
-                && self.try_delete_first(limit, now_ms, &mut retained)
+                && self.try_delete_first(limit, now_ms, &mut outcome)
             {}
         }
-        retained.files = self.remove_pending_deletes(now_ms);
+        outcome.files = self.remove_pending_deletes(now_ms);
         self.check();
-        retained
+        outcome
     }
 
     /// Deletes the first segment, unless it is the only source of some producers' state. Returns
@@ -81,21 +81,21 @@ impl Log {
         &mut self,
         limit: Offset,
         now_ms: i64,
-        retained: &mut RetentionOutcome,
+        outcome: &mut RetentionOutcome,
     ) -> bool {
-        let is_known = self.ensure_snapshot_covers(self.local.segments[1].start, limit);
-        if is_known {
-            retained.segments += 1;
+        let is_covered = self.ensure_snapshot_covers(self.local.segments[1].start, limit);
+        if is_covered {
+            outcome.segments += 1;
             self.delete_first(now_ms);
         }
-        is_known
+        is_covered
     }
 
     /// Brings forward the next roll and the removal of files, if the clock was ahead when they were
     /// scheduled.
     pub fn limit_deadlines(&mut self, now_ms: i64) {
         let active = &mut self.local.active;
-        active.first_append_ms = active.first_append_ms.map(|it| it.min(now_ms));
+        active.first_append_ms = active.first_append_ms.map(|first_ms| first_ms.min(now_ms));
         self.removals
             .limit_due(now_ms.saturating_add_unsigned(self.local.config.file_delete_delay_ms));
     }

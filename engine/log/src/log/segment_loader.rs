@@ -196,10 +196,10 @@ impl SegmentLoader<'_> {
         let mut start = first.map_or(self.local.start, |first| first.min(self.local.start));
         if let Some(before) = self.local.segments.last() {
             let file = before.file()?;
-            let mut hops =
+            let mut scanner =
                 BatchScanner::new(&file, FIRST_BATCH_AT, before.len, self.local.dir.crc_seed);
             start = before.start;
-            while let Ok(Some((_, head))) = hops.next() {
+            while let Ok(Some((_, head))) = scanner.next() {
                 // The file may still hold records that were truncated after an unclean election,
                 // whose offsets a later leader reused.
                 let known = epochs.and_then(|epochs| epochs.epoch_at(head.base_offset()));

@@ -23,7 +23,7 @@ const EVERY_BYTES: Knob<u64> = Knob::new("log.producer.snapshot.bytes", 4 << 20)
 /// The approximate snapshot size per producer. Large snapshots are written less often.
 const PRODUCER_BYTES: u64 = 200;
 /// This many of the newest snapshots are kept even if they are not at a segment start.
-const KEPT: usize = 2;
+const NEWEST_KEPT_COUNT: usize = 2;
 
 /// The snapshot files of a log.
 ///
@@ -116,27 +116,33 @@ impl Snapshots {
             .disk
             .open(&path)
             .and_then(|file| file.rewrite(0, &content).map(|()| file));
-        let is_whole = producer_state::decode(&content).is_some();
-        if let (Ok(file), true) = (written, is_whole) {
+        let is_intact = producer_state::decode(&content).is_some();
+        if let (Ok(file), true) = (written, is_intact) {
             self.pending.push((offset, file));
             dirty.mark_dir();
         }
-        is_whole
+        is_intact
     }
 
-    /// Removes the snapshots whose offset satisfies `is_past`. Durable after the next sync job.
-    pub(super) fn remove_if(&mut self, is_past: impl Fn(&Offset) -> bool, dirty: &mut DirtyFiles) {
+    /// Removes the snapshots whose offset satisfies `is_stale`. Durable after the next sync job.
+    pub(super) fn remove_if(&mut self, is_stale: impl Fn(&Offset) -> bool, dirty: &mut DirtyFiles) {
         self.flushing = None;
         let durable = std::mem::take(&mut self.durable);
         let pending = std::mem::take(&mut self.pending);
         let pending_offsets = pending.iter().map(|(offset, _)| offset);
         let all = durable.iter().chain(pending_offsets);
-        for offset in all.filter(|offset| is_past(offset)) {
+        for offset in all.filter(|offset| is_stale(offset)) {
             let _ = self.dir.disk.remove(&self.dir.snapshot_path(*offset));
             dirty.mark_dir();
         }
-        self.durable = durable.into_iter().filter(|o| !is_past(o)).collect();
-        self.pending = pending.into_iter().filter(|(o, _)| !is_past(o)).collect();
+        self.durable = durable
+            .into_iter()
+            .filter(|offset| !is_stale(offset))
+            .collect();
+        self.pending = pending
+            .into_iter()
+            .filter(|(offset, _)| !is_stale(offset))
+            .collect();
     }
 
     /// Removes old snapshots. Keeps those at segment starts, the newest ones, and the oldest one
@@ -148,21 +154,23 @@ impl Snapshots {
         removals: &PendingRemovals,
     ) {
         let durable = std::mem::take(&mut self.durable);
-        let newest_from = durable.len().saturating_sub(KEPT);
+        let newest_from = durable.len().saturating_sub(NEWEST_KEPT_COUNT);
         // A power loss may undo a new log start offset and restore deleted segments.
         let published = meta.durable_start();
-        let doomed = removals.restorable_starts(published);
-        let holder = |offset| local.segments.containing(offset).start;
-        let firsts = [
-            doomed.first().copied(),
-            Some(holder(published)),
-            Some(holder(local.start)),
+        let restorable = removals.restorable_starts(published);
+        let segment_start = |offset| local.segments.containing(offset).start;
+        let possible_starts = [
+            restorable.first().copied(),
+            Some(segment_start(published)),
+            Some(segment_start(local.start)),
         ];
-        let oldest = firsts.map(|first| durable.iter().find(|offset| Some(**offset) >= first));
-        let is_border = |offset| holder(offset) == offset || doomed.contains(&offset);
+        let oldest =
+            possible_starts.map(|first| durable.iter().find(|offset| Some(**offset) >= first));
+        let is_segment_start =
+            |offset| segment_start(offset) == offset || restorable.contains(&offset);
         let newest = durable.get(newest_from).copied();
         let (kept, old): (Vec<Offset>, Vec<Offset>) = durable.iter().partition(|offset| {
-            Some(**offset) >= newest || is_border(**offset) || oldest.contains(&Some(offset))
+            Some(**offset) >= newest || is_segment_start(**offset) || oldest.contains(&Some(offset))
         });
         for offset in old {
             // The removal need not be durable: the snapshot stays valid until a truncation, which
@@ -224,10 +232,10 @@ impl Log {
     /// deleted. It must be at or below `limit`, the high watermark, where truncation cannot remove
     /// it. Takes a snapshot if there is none; a sync job makes it durable.
     pub(super) fn ensure_snapshot_covers(&mut self, start: Offset, limit: Offset) -> bool {
-        let has_snapshot = |log: &Self, most: Offset| {
+        let has_snapshot = |log: &Self, offset_max: Offset| {
             log.snapshots
                 .offsets()
-                .any(|offset| offset >= start && offset <= most)
+                .any(|offset| offset >= start && offset <= offset_max)
         };
         if self.producers.missing_from.is_some() {
             return true;

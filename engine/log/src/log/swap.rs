@@ -67,7 +67,7 @@ impl Log {
     ) -> Result<(), CleanError> {
         assert!(self.may_swap(&new), "the inputs of a swap are not durable");
         let (at, offsets, header) = (
-            self.local.position_of(&new.inputs)?,
+            self.local.index_of_inputs(&new.inputs)?,
             new.offsets(),
             new.header,
         );
@@ -93,7 +93,7 @@ impl Log {
         segment.arrived_compressed = Some(new.sizes.arrived_compressed());
         segment.is_backlog = self.local.segments[at..at + new.inputs.len()]
             .iter()
-            .any(|it| it.packed.is_some());
+            .any(|input| input.packed.is_some());
         let max_timestamp = new.max_timestamp.max(-1);
         for input in &new.inputs {
             self.local.index_store.delete_from(input.no, 0);
@@ -129,7 +129,7 @@ impl Log {
         inputs: &[SegmentId],
         suffix: &'static str,
     ) -> Result<SegmentWriter, CleanError> {
-        let at = self.local.position_of(inputs)?;
+        let at = self.local.index_of_inputs(inputs)?;
         let (first, next) = (
             &self.local.segments[at],
             &self.local.segments[at + inputs.len()],

@@ -63,14 +63,17 @@ impl Log {
             return;
         };
         let (start, end) = (segment.start, segment.end);
-        let is_hit = |index: &AbortIndex| {
+        let is_affected = |index: &AbortIndex| {
             let unknown = index.unknown;
-            unknown.is_some_and(|it| it.hidden < end && start < it.end)
+            unknown.is_some_and(|range| range.hidden < end && start < range.end)
         };
         for segment in self.local.segments.iter_mut() {
-            segment.cache_mut().aborts.take_if(|it| is_hit(&it.index));
+            segment
+                .cache_mut()
+                .aborts
+                .take_if(|aborts| is_affected(&aborts.index));
         }
-        if is_hit(&self.producers.transactions.index)
+        if is_affected(&self.producers.transactions.index)
             && let Ok(mut rebuilt) = self
                 .history()
                 .transactions_at(self.local.segments.active().start, self.end())
@@ -88,7 +91,10 @@ fn check_known(
     from: Offset,
     end: Offset,
 ) -> Result<(), ReadError> {
-    let Some(unknown) = index.unknown.filter(|it| it.from < end && from < it.end) else {
+    let Some(unknown) = index
+        .unknown
+        .filter(|range| range.from < end && from < range.end)
+    else {
         return Ok(());
     };
     let segment = segments.containing(unknown.hidden);

@@ -16,7 +16,7 @@ use highwater_types::Offset;
 use super::Log;
 use super::sync_progress::SyncPoint;
 use crate::error::LogError;
-use crate::local_log::{Active, NO_TIMESTAMPS, Timestamps, TruncationPoint};
+use crate::local_log::{ActiveState, NO_TIMESTAMPS, Timestamps, TruncationPoint};
 use crate::producer_state::ProducerState;
 use crate::segment::FIRST_BATCH_AT;
 
@@ -96,29 +96,29 @@ impl Log {
                 found => found?,
             }
         };
-        let border = self.local.truncation_point(end);
-        if end < self.local.start || border.offset < self.local.start {
+        let point = self.local.truncation_point(end);
+        if end < self.local.start || point.offset < self.local.start {
             // No records remain, not even the batch that contains the log start offset.
             self.reset_segments(self.local.segments.next_no(), end, now_ms)?;
             self.sync.block_appends();
         } else {
             // An earlier truncation is not durable yet: see `may_roll`.
-            let is_second = !self.may_roll()
-                && border.at + 1 == self.local.segments.len()
-                && border.position > FIRST_BATCH_AT;
-            match self.truncate_at(border, now_ms, may_shorten) {
+            let follows_unsynced_truncation = !self.may_roll()
+                && point.at + 1 == self.local.segments.len()
+                && point.position > FIRST_BATCH_AT;
+            match self.truncate_at(point, now_ms, may_shorten) {
                 // Records that no checkpoint covers may be truncated in place, which needs no
                 // space.
                 Err(LogError::Disk(error))
                     if error.kind == DiskErrorKind::Full
                         && may_shorten
-                        && self.is_unsynced_after(border) =>
+                        && self.is_unsynced_after(point) =>
                 {
-                    self.truncate_in_place(border)?;
+                    self.truncate_in_place(point)?;
                 }
                 done => done?,
             }
-            if is_second {
+            if follows_unsynced_truncation {
                 self.sync.block_appends();
             }
         }
@@ -133,74 +133,82 @@ impl Log {
         Ok(())
     }
 
-    /// Ends the log at `border` and creates the segment in which it continues.
+    /// Ends the log at `point` and creates the segment in which it continues.
     fn truncate_at(
         &mut self,
-        border: TruncationPoint,
+        point: TruncationPoint,
         now_ms: i64,
         may_shorten: bool,
     ) -> Result<(), LogError> {
         let TruncationPoint {
             at,
-            offset: cut,
+            offset: new_end,
             position,
             ..
-        } = border;
-        if !border.is_batch {
+        } = point;
+        if !point.is_batch {
             // The truncated records stay in their file. Until the next segment is durable, recovery
             // must start from the same checkpoint as before the truncation.
             self.sync.pin_checkpoint(self.checkpoint());
         }
         // A segment with no remaining batch is removed entirely.
-        let (kept, position) = match (position > FIRST_BATCH_AT, at.checked_sub(1)) {
+        let (last_kept, position) = match (position > FIRST_BATCH_AT, at.checked_sub(1)) {
             (true, _) => (Some(at), position),
             (false, Some(before)) => (Some(before), self.local.segments[before].len),
             (false, None) => (None, 0),
         };
-        let stamps = match kept {
-            Some(kept) => self
+        let timestamps = match last_kept {
+            Some(last_kept) => self
                 .local
-                .timestamps_before(&self.local.segments[kept], position),
+                .timestamps_before(&self.local.segments[last_kept], position),
             None => NO_TIMESTAMPS,
         };
         // Derive the creation time from the remaining records, not the clock, so that replicas
         // truncated at the same offset continue with identical files. It is no earlier than the
         // newest remaining record, unless that is in the future, because retention uses it for
         // records without a known timestamp (`sealed_ms`).
-        let newest = kept.filter(|_| stamps.first >= 0);
-        let newest = newest.map(|kept| stamps.max.max(self.local.segments[kept].created_ms));
-        let born_ms = newest.map_or(now_ms, |newest| newest.min(now_ms));
-        self.local
-            .add_segment(self.local.segments.next_no(), cut, born_ms, &mut self.dirty)?;
+        let newest = last_kept.filter(|_| timestamps.first >= 0);
+        let newest = newest.map(|last_kept| {
+            timestamps
+                .max
+                .max(self.local.segments[last_kept].created_ms)
+        });
+        let created_ms = newest.map_or(now_ms, |newest| newest.min(now_ms));
+        self.local.add_segment(
+            self.local.segments.next_no(),
+            new_end,
+            created_ms,
+            &mut self.dirty,
+        )?;
         let next = self.local.segments.pop().expect("a segment was added");
-        let gone = self
+        let discarded = self
             .local
             .segments
-            .remove_range(kept.map_or(0, |kept| kept + 1)..);
-        for segment in &gone {
+            .remove_range(last_kept.map_or(0, |last_kept| last_kept + 1)..);
+        for segment in &discarded {
             self.discard_segment(segment);
         }
         self.sync.invalidate_job();
-        self.meta.mark_dirty_if(self.epochs.truncate_end(cut));
-        let mut point = None;
-        if let Some(kept) = kept {
-            if kept == at {
-                self.end_segment(kept, position, stamps, may_shorten)?;
+        self.meta.mark_dirty_if(self.epochs.truncate_end(new_end));
+        let mut sync_point = None;
+        if let Some(last_kept) = last_kept {
+            if last_kept == at {
+                self.end_segment(last_kept, position, timestamps, may_shorten)?;
             }
-            point = Some(SyncPoint {
-                segment: self.local.segments[kept].no,
+            sync_point = Some(SyncPoint {
+                segment: self.local.segments[last_kept].no,
                 position,
-                offset: cut,
-                max_timestamp: stamps.max,
-                first_timestamp: stamps.first,
+                offset: new_end,
+                max_timestamp: timestamps.max,
+                first_timestamp: timestamps.first,
                 producers_empty: self.producers.never_wrote(),
                 epoch_newest: self.epochs.newest(),
             });
         }
         self.local.segments.push(next);
         self.local.segments.join();
-        let point = point.unwrap_or_else(|| SyncPoint::start_of(&self.local.segments[0]));
-        self.sync.on_truncation(point);
+        let sync_point = sync_point.unwrap_or_else(|| SyncPoint::start_of(&self.local.segments[0]));
+        self.sync.on_truncation(sync_point);
         Ok(())
     }
 
@@ -209,7 +217,7 @@ impl Log {
         &mut self,
         at: usize,
         position: u64,
-        stamps: Timestamps,
+        timestamps: Timestamps,
         may_shorten: bool,
     ) -> Result<(), LogError> {
         let segment = &mut self.local.segments[at];
@@ -217,66 +225,68 @@ impl Log {
         segment.len = position;
         segment.forget_content();
         let cache = segment.cache_mut();
-        cache.max_timestamp = Some(stamps.max);
+        cache.max_timestamp = Some(timestamps.max);
         cache.truncate_index(position);
         if let Some(index) = &mut cache.index {
             index.shrink();
         }
         self.local.index_store.delete_from(no, position);
-        self.local.index_store.put_summary(no, position, stamps.max);
+        self.local
+            .index_store
+            .put_summary(no, position, timestamps.max);
         let file = self.local.segments[at].file()?;
         let len = if may_shorten { position } else { file.len() };
         self.removals.add_tail(no, len, true);
         Ok(file.seal()?)
     }
 
-    /// Whether nothing after `border` was synced, so that no checkpoint can cover it and no replay
+    /// Whether nothing after `point` was synced, so that no checkpoint can cover it and no replay
     /// of the journal can restore it.
-    fn is_unsynced_after(&self, border: TruncationPoint) -> bool {
-        border.is_batch
-            && border.at + 1 == self.local.segments.len()
-            && border.offset >= self.sync.point().offset
+    fn is_unsynced_after(&self, point: TruncationPoint) -> bool {
+        point.is_batch
+            && point.at + 1 == self.local.segments.len()
+            && point.offset >= self.sync.point().offset
             && !self
                 .journaled
-                .has_entries_after(self.local.segments.active().no, border.position)
+                .has_entries_after(self.local.segments.active().no, point.position)
     }
 
     /// Truncates the active segment's file in place. Appends are blocked until the next sync.
-    fn truncate_in_place(&mut self, border: TruncationPoint) -> Result<(), LogError> {
+    fn truncate_in_place(&mut self, point: TruncationPoint) -> Result<(), LogError> {
         let TruncationPoint {
             at,
-            offset: cut,
+            offset: new_end,
             position,
             ..
-        } = border;
-        let stamps = self
+        } = point;
+        let timestamps = self
             .local
             .timestamps_before(&self.local.segments[at], position);
         let file = self.local.segments[at].file()?;
         file.truncate(position)?;
         let segment = &mut self.local.segments[at];
-        (segment.len, segment.end) = (position, cut);
+        (segment.len, segment.end) = (position, new_end);
         segment.forget_content();
         let no = segment.no;
         segment.cache_mut().truncate_index(position);
         self.local.index_store.delete_from(no, position);
-        self.local.active = Active {
-            max_timestamp: stamps.max,
-            first_timestamp: stamps.first,
+        self.local.active = ActiveState {
+            max_timestamp: timestamps.max,
+            first_timestamp: timestamps.first,
             first_append_ms: self
                 .local
                 .active
                 .first_append_ms
                 .filter(|_| position > FIRST_BATCH_AT),
-            roll_checked: self.local.active.roll_checked.min(cut),
-            kv_due: position,
+            roll_checked: self.local.active.roll_checked.min(new_end),
+            stored_entry_due_at: position,
             last_fingerprint: Some(0),
             ..self.local.active
         };
         self.sync.invalidate_job();
         self.dirty.mark_truncated(no);
         self.sync.block_appends();
-        self.meta.mark_dirty_if(self.epochs.truncate_end(cut));
+        self.meta.mark_dirty_if(self.epochs.truncate_end(new_end));
         Ok(())
     }
 }

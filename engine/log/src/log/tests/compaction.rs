@@ -168,7 +168,9 @@ fn a_value_that_only_one_compacted_replica_has_is_a_difference() {
         rt
     });
     let found = diff(disks[0].disk(), disks[1].disk(), "orders-0").expect("no I/O error");
-    let found = found.difference.map(|it| (it.offset, it.kind));
+    let found = found
+        .difference
+        .map(|difference| (difference.offset, difference.kind));
     assert_eq!(
         found,
         Some((Offset(0), DifferenceKind::Missing(Side::Left)))
@@ -209,7 +211,10 @@ fn offsets_beyond_32_bits_survive_and_are_never_merged_into_one_segment() {
         Offset((1 << 32) - 2)
     );
     let names = rt.disk().list("orders-0").expect("it exists").into_iter();
-    assert_eq!(names.filter(|it| it.name.ends_with(".msg")).count(), 4);
+    assert_eq!(
+        names.filter(|entry| entry.name.ends_with(".msg")).count(),
+        4
+    );
 }
 
 #[test]

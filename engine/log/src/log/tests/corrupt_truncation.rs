@@ -77,7 +77,9 @@ fn count_below(log: &TestLog, cut: u64, what: &str) -> u64 {
 #[test]
 fn a_log_with_an_unreadable_sector_can_be_truncated_and_appended_to() {
     let (_, log) = reopened();
-    let files = log.segments().map(|s| (s.no, s.bytes.div_ceil(512)));
+    let files = log
+        .segments()
+        .map(|segment| (segment.no, segment.bytes.div_ceil(512)));
     let files: Vec<_> = files.collect();
     assert!(files.len() > 2);
     for (no, sectors) in files {

@@ -125,14 +125,17 @@ fn crash_at(seed: u64, steps: usize, moment: Duration, tear: Tear, with_checkpoi
     let got = records_below(&log, log.end().min(end));
     for record in got
         .iter()
-        .filter(|(offset, _)| before.iter().any(|(o, _)| o == offset))
+        .filter(|(offset, _)| before.iter().any(|(known, _)| known == offset))
     {
         assert!(
             before.contains(record),
             "{what}: {record:?} was never there"
         );
     }
-    assert!(got.iter().filter(|(o, _)| *o < synced.0).count() as u64 >= synced.since(log.start()));
+    assert!(
+        got.iter().filter(|(offset, _)| *offset < synced.0).count() as u64
+            >= synced.since(log.start())
+    );
 }
 
 #[test]

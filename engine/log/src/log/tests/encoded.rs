@@ -121,11 +121,11 @@ fn fetch(log: &TestLog, from: u64, limits: EncodedLimits) -> Option<Vec<EncodedB
 }
 
 fn bases(batches: Option<Vec<EncodedBatch>>) -> Option<Vec<u64>> {
-    Some(batches?.iter().map(|it| it.base_offset.0).collect())
+    Some(batches?.iter().map(|batch| batch.base_offset.0).collect())
 }
 
 fn codecs(batches: &[EncodedBatch]) -> Vec<Codec> {
-    let codec = |it: &EncodedBatch| BatchHeader::parse(&it.wire).ok()?.codec().ok();
+    let codec = |batch: &EncodedBatch| BatchHeader::parse(&batch.wire).ok()?.codec().ok();
     batches.iter().filter_map(codec).collect()
 }
 
@@ -153,7 +153,10 @@ fn frames_and_wire(log: &TestLog) -> (Vec<u8>, BytesMut) {
 }
 
 fn concat(batches: &[EncodedBatch]) -> Vec<u8> {
-    batches.iter().flat_map(|it| it.wire.to_vec()).collect()
+    batches
+        .iter()
+        .flat_map(|batch| batch.wire.to_vec())
+        .collect()
 }
 
 #[test]
@@ -187,7 +190,7 @@ fn a_mixed_segment_serves_the_same_batches_while_it_grows_once_packed_and_after_
     let stored = rt.disk().read(FILE).expect("it exists");
     assert_eq!(
         Ok(unpack_intact_prefix(&stored)),
-        plain.map(|it| it.to_vec())
+        plain.map(|bytes| bytes.to_vec())
     );
     assert_eq!(stored[8], 2, "an older reader must reject the file");
     check(&open(&rt.kill(), Some(log.checkpoint()), false).0);
@@ -269,7 +272,7 @@ fn passes_add_only_committed_batches_and_wait_for_enough_of_them() {
         "the fetch would wait for records that exist"
     );
     extend_to_end(&rt, &mut log);
-    assert_eq!(fetch(&log, 0, more).map(|it| it.len()), Some(8));
+    assert_eq!(fetch(&log, 0, more).map(|batches| batches.len()), Some(8));
 }
 
 #[test]
@@ -377,7 +380,10 @@ fn a_partial_file_is_removed_at_a_shutdown_and_after_a_crash() {
     sync(&killed, &mut reopened);
     append_in(&mut reopened, Codec::Lz4, COUNT);
     extend_to_end(&killed, &mut reopened);
-    assert_eq!(fetch(&reopened, 0, ALL).map(|it| it.len()), Some(5));
+    assert_eq!(
+        fetch(&reopened, 0, ALL).map(|batches| batches.len()),
+        Some(5)
+    );
     reopened.close();
     assert!(killed.disk().read(PARTIAL_FILE).is_err());
 }
@@ -445,6 +451,6 @@ fn a_cut_or_modified_block_never_restores_other_frames_or_panics() {
         let mut modified = block.clone();
         modified[at] ^= 0x81;
         let restored = decompress_batches(&modified, frames.len());
-        assert!(restored.is_none_or(|it| it == frames), "byte {at}");
+        assert!(restored.is_none_or(|bytes| bytes == frames), "byte {at}");
     }
 }

@@ -191,7 +191,11 @@ impl Model {
         };
         let mut wanted = wanted.records();
         wanted.retain(|(offset, _)| *offset < end);
-        let same = got.iter().zip(&wanted).take_while(|(a, b)| a == b).count();
+        let same = got
+            .iter()
+            .zip(&wanted)
+            .take_while(|(got, wanted)| got == wanted)
+            .count();
         (got != wanted).then(|| format!("{:?} for {:?}", got.get(same), wanted.get(same)))
     }
 

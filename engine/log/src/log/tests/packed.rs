@@ -78,7 +78,9 @@ pub(super) fn pack_all(rt: &TestRuntime, log: &mut TestLog) -> Vec<bool> {
         }
     }
     sync(rt, log);
-    log.segments().map(|it| it.packed_bytes.is_some()).collect()
+    log.segments()
+        .map(|segment| segment.packed_bytes.is_some())
+        .collect()
 }
 
 fn scrub(rt: &TestRuntime, log: &TestLog) -> Result<SegmentDigest, Corruption> {
@@ -143,7 +145,7 @@ fn prefetches_run_without_being_awaited() {
         .segments
         .iter()
         .take(3)
-        .map(|it| it.start)
+        .map(|segment| segment.start)
         .collect();
     let prefetch = |start: &Offset| log.local().prefetch(&rt, *start, 2_000);
     let started: Vec<_> = starts.iter().filter_map(prefetch).collect();
@@ -259,7 +261,7 @@ fn a_power_loss_at_each_step_of_packing_keeps_all_records() {
         assert_eq!(records(&log), all, "seed {seed}");
         let files = rt.disk().list("orders-0").expect("it exists");
         assert!(
-            files.iter().all(|it| !it.name.ends_with(".packed")),
+            files.iter().all(|entry| !entry.name.ends_with(".packed")),
             "seed {seed}"
         );
     }
@@ -389,7 +391,9 @@ fn measured(log: &mut TestLog) -> Vec<u64> {
         while !scan.step().expect("it is intact") {}
         log.local_mut().finish_measuring(&scan);
     }
-    log.segments().map(|it| it.retention_bytes).collect()
+    log.segments()
+        .map(|segment| segment.retention_bytes)
+        .collect()
 }
 
 #[test]
@@ -435,7 +439,9 @@ fn batches_of_level_1_count_as_they_would_be_packed_and_until_then_as_nothing() 
     let packed = measured(&mut log)[0];
     assert_eq!(
         Some(packed),
-        log.segments().next().and_then(|it| it.packed_bytes)
+        log.segments()
+            .next()
+            .and_then(|segment| segment.packed_bytes)
     );
     assert!((1..=packed).contains(&estimate), "{estimate}, {packed}");
 }

@@ -35,7 +35,10 @@ fn a_read_uses_the_index_entries_that_its_prefetch_loaded() {
         }
         clear(&kv);
         let found = log.read(Offset(300), log.end(), 1, true).ok();
-        assert_eq!(found.map(|it| it.base), prefetches.then_some(Offset(300)));
+        assert_eq!(
+            found.map(|slice| slice.base),
+            prefetches.then_some(Offset(300))
+        );
     }
 }
 

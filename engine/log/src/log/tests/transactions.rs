@@ -51,7 +51,13 @@ fn aborted(log: &TestLog, from: u64, end: u64) -> Result<Vec<(i64, u64, u64)>, R
         .aborted_transactions(Offset(from), Offset(end))?
         .into_iter();
     Ok(found
-        .map(|it| (it.producer.0, it.first_offset.0, it.marker_offset.0))
+        .map(|aborted| {
+            (
+                aborted.producer.0,
+                aborted.first_offset.0,
+                aborted.marker_offset.0,
+            )
+        })
         .collect())
 }
 
@@ -109,11 +115,16 @@ fn aborted_and_open_transactions_equal_the_model_after_random_operations() {
             }
             let (all, open) = model(&entries);
             let end = log.end();
-            let unstable = log.producers_mut().first_unstable(end).map(|it| it.0);
+            let unstable = log
+                .producers_mut()
+                .first_unstable(end)
+                .map(|offset| offset.0);
             assert_eq!(unstable, open, "seed {seed}, step {step}");
             let end = below(open.unwrap_or(log.end().0) + 1);
             let from = below(end + 1);
-            let overlaps = |it: &(i64, u64, u64)| from < end && it.1 < end && from <= it.2;
+            let overlaps = |transaction: &(i64, u64, u64)| {
+                from < end && transaction.1 < end && from <= transaction.2
+            };
             let expected: Vec<_> = all.into_iter().filter(overlaps).collect();
             assert_eq!(
                 aborted(&log, from, end),
@@ -142,7 +153,7 @@ fn a_producer_with_an_open_transaction_does_not_expire() {
     let mut log = create(&TestRuntime::new(0));
     [(7, None), (8, None), (8, Some(false))]
         .into_iter()
-        .for_each(|it| write(&mut log, it));
+        .for_each(|entry| write(&mut log, entry));
     log.expire_producers(0);
     assert_eq!(log.expire_producers(u64::MAX), 1);
     assert!(log.producers().get(ProducerId(7)).is_some());
@@ -167,7 +178,7 @@ fn transactions_that_corruption_hides_are_unknown_until_the_segment_is_repaired(
     log.roll(NOW_MS).expect("it rolls");
     [(7, None), (7, Some(true))]
         .into_iter()
-        .for_each(|it| write(&mut log, it));
+        .for_each(|entry| write(&mut log, entry));
     sync(&rt, &mut log);
     let checkpoint = log.checkpoint();
     drop(log);

@@ -55,9 +55,11 @@ fn recovery_rejects_an_unknown_version_flag_or_kind_in_a_header_or_a_batch() {
     for path in [SEALED, ACTIVE] {
         for (at, byte) in VERSION_BYTES
             .iter()
-            .flat_map(|it| [(0, *it), (BATCH_AT, *it)])
+            .flat_map(|flag| [(0, *flag), (BATCH_AT, *flag)])
         {
-            assert_rejected(path, at, |it| edit_frame(it, |frame| frame[byte] |= 0x40));
+            assert_rejected(path, at, |bytes| {
+                edit_frame(bytes, |frame| frame[byte] |= 0x40)
+            });
         }
     }
 }
@@ -70,8 +72,8 @@ fn recovery_rejects_a_newer_frame_inside_a_batch() {
 #[test]
 fn the_same_bytes_without_a_valid_crc_are_a_torn_tail() {
     for byte in VERSION_BYTES {
-        let (rt, _) = edited_log(ACTIVE, BATCH_AT + byte, |it| {
-            [&[it[0] | 0x40], &it[1..]].concat()
+        let (rt, _) = edited_log(ACTIVE, BATCH_AT + byte, |bytes| {
+            [&[bytes[0] | 0x40], &bytes[1..]].concat()
         });
         assert_eq!(values(&open(&rt, None, false).0), ["a", "b"], "byte {byte}");
     }
@@ -84,7 +86,7 @@ fn a_longer_segment_header_is_not_mistaken_for_a_torn_one() {
         // `total_len`, `protocol_data_len`, `frames_len` and `header_version`.
         [11, 42, 61, 80].into_iter().for_each(|at| frame[at] += 1);
     };
-    assert_rejected(ACTIVE, 0, |it| edit_frame(it, add_field));
+    assert_rejected(ACTIVE, 0, |bytes| edit_frame(bytes, add_field));
 }
 
 #[test]
@@ -120,5 +122,5 @@ fn a_read_and_a_scrub_report_a_newer_frame_before_the_recovery_point() {
         .begin_scrub(&rt, SegmentNo(0))
         .expect("it opens");
     let found = rt.block_on(scrub.expect("it is sealed").step());
-    assert!(found.is_err_and(|it| it.is_unknown_format()));
+    assert!(found.is_err_and(|error| error.is_unknown_format()));
 }
