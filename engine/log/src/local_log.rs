@@ -11,11 +11,12 @@ mod index_store;
 mod measure;
 mod packing;
 mod prefetch;
+mod rewrite;
 mod roll_policy;
 mod scrub;
 mod seek;
 mod timestamps;
-mod truncation_point;
+mod truncate;
 mod walk;
 
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use highwater_record::BatchHead;
 use highwater_runtime::{DiskError, DiskErrorKind, Kv};
 use highwater_types::{Knob, Offset, SegmentNo};
 
-use crate::cleaner::{CleanError, SegmentId};
+use crate::checkpoint::LogCheckpoint;
 use crate::config::LogConfig;
 use crate::index::{IndexEntry, KV_BYTES, KvIndex, PositionIndex, delta};
 use crate::log::DirtyFiles;
@@ -34,6 +35,7 @@ use crate::segment::{FIRST_BATCH_AT, Segment};
 use crate::segment_size::STORE_INTERVAL_BYTES;
 use crate::segments::Segments;
 use crate::verified::VerifiedRanges;
+
 use index_store::IndexStore;
 
 pub use describe::{SegmentInfo, SegmentRange};
@@ -46,7 +48,7 @@ pub(crate) use active::ActiveState;
 pub(crate) use roll_policy::SEGMENT_OFFSETS_MAX;
 pub(crate) use seek::LocatedBatch;
 pub(crate) use timestamps::TimestampSearch;
-pub(crate) use truncation_point::{NO_TIMESTAMPS, Timestamps, TruncationPoint};
+pub(crate) use truncate::{NO_TIMESTAMPS, TruncationPoint};
 pub(crate) use walk::Step;
 
 /// A read from a packed segment returns at most this many bytes, or one batch. They are copied under
@@ -88,6 +90,20 @@ impl LocalLog {
             index_store: IndexStore::new(kv, keys),
             failed: None,
         }
+    }
+
+    /// Restores the state of the active segment from the checkpoint of a clean shutdown.
+    pub(crate) fn restore_from_checkpoint(&mut self, checkpoint: &LogCheckpoint, now_ms: i64) {
+        let segment = self.segments.active_mut();
+        segment.end = checkpoint.synced;
+        segment.cache_mut().verified = VerifiedRanges::from(segment.len);
+        self.active = ActiveState {
+            max_timestamp: checkpoint.max_timestamp,
+            first_timestamp: checkpoint.first_timestamp,
+            first_append_ms: (!segment.is_empty()).then_some(segment.created_ms.min(now_ms)),
+            stored_entry_due_at: segment.len,
+            ..ActiveState::empty(checkpoint.synced)
+        };
     }
 
     /// The log end offset.
@@ -197,26 +213,6 @@ impl LocalLog {
             op,
             path: self.segments.active().path(),
             kind: DiskErrorKind::Full,
-        }
-    }
-
-    /// The index of the segment whose content is still that of `version`, apart from appends.
-    pub(crate) fn index_of_version(&self, version: &Arc<()>) -> Result<usize, CleanError> {
-        let mut segments = self.segments.iter();
-        let at = segments.rposition(|segment| Arc::ptr_eq(&segment.version, version));
-        at.filter(|_| self.failed.is_none())
-            .ok_or(CleanError::Changed)
-    }
-
-    /// The index of the first of `inputs`, if they are still consecutive sealed segments.
-    pub(crate) fn index_of_inputs(&self, inputs: &[SegmentId]) -> Result<usize, CleanError> {
-        let sealed = self.segments.sealed();
-        let at = sealed.partition_point(|segment| segment.no < inputs[0].no);
-        let found = sealed[at..].iter().take(inputs.len()).map(Segment::id);
-        if found.eq(inputs.iter().copied()) && self.failed.is_none() {
-            Ok(at)
-        } else {
-            Err(CleanError::Changed)
         }
     }
 

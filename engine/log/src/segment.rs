@@ -91,6 +91,14 @@ impl Cache {
         (self.index, self.stored_index) = (None, Arc::default());
     }
 
+    /// Records the largest timestamp of a segment that is no longer appended to.
+    pub(crate) fn on_sealed(&mut self, max_timestamp: i64) {
+        self.max_timestamp = Some(max_timestamp);
+        if let Some(index) = &mut self.index {
+            index.shrink();
+        }
+    }
+
     /// Drops the index entries at or after `position`.
     pub(crate) fn truncate_index(&mut self, position: u64) {
         self.stored_index = Arc::default();

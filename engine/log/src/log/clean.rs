@@ -83,7 +83,7 @@ impl Log {
     /// # Errors
     /// [`CleanError::Changed`], [`CleanError::Write`].
     pub fn cleaner_output(&self, group: &[SegmentId]) -> Result<SegmentWriter, CleanError> {
-        self.segment_writer(group, cleaner::SUFFIX)
+        self.local.segment_writer(group, cleaner::SUFFIX)
     }
 
     /// Records in the compaction state that a file of `pass` with the counts `tally` is about to be

@@ -12,11 +12,9 @@ use super::sync_progress::SyncPoint;
 use crate::checkpoint::LogCheckpoint;
 use crate::config::OpenOptions;
 use crate::error::LogError;
-use crate::local_log::ActiveState;
 use crate::partition_dir::Files;
 use crate::report::RecoveryReport;
 use crate::segments::Segments;
-use crate::verified::VerifiedRanges;
 
 impl Log {
     /// Opens and recovers a log. Synced records are kept; unsynced batches are kept up to the first
@@ -79,7 +77,8 @@ impl Log {
             recovery.report.clean = true;
             recovery.snapshots_synced = Offset::MAX;
             let checkpoint = checkpoint.expect("a clean log has a checkpoint");
-            log.restore_from_checkpoint(&checkpoint, now_ms);
+            log.local.restore_from_checkpoint(&checkpoint, now_ms);
+            log.sync.start_at(SyncPoint::of_checkpoint(&checkpoint));
         } else {
             if let Some(checkpoint) = checkpoint {
                 log.sync.pin_checkpoint(checkpoint);
@@ -133,31 +132,6 @@ impl Log {
             self.sync.block_appends();
         }
         self.producers.inherit_from(&failed.producers);
-    }
-
-    /// Restores the log's state from the checkpoint of a clean shutdown.
-    fn restore_from_checkpoint(&mut self, checkpoint: &LogCheckpoint, now_ms: i64) {
-        self.local.segments.active_mut().end = checkpoint.synced;
-        self.sync.start_at(SyncPoint {
-            segment: checkpoint.segment,
-            position: checkpoint.position,
-            offset: checkpoint.synced,
-            max_timestamp: checkpoint.max_timestamp,
-            first_timestamp: checkpoint.first_timestamp,
-            producers_empty: checkpoint.producers_empty,
-            epoch_newest: checkpoint.epoch_newest,
-        });
-        self.local.active = ActiveState::empty(checkpoint.synced);
-        self.local.active.max_timestamp = checkpoint.max_timestamp;
-        self.local.active.first_timestamp = checkpoint.first_timestamp;
-        let (is_empty, len, created_ms) = (
-            self.local.segments.active().is_empty(),
-            self.local.segments.active().len,
-            self.local.segments.active().created_ms,
-        );
-        self.local.active.first_append_ms = (!is_empty).then_some(created_ms.min(now_ms));
-        self.local.active.stored_entry_due_at = len;
-        self.local.segments.active_mut().cache_mut().verified = VerifiedRanges::from(len);
     }
 
     /// Advances the log start offset to the start of the first segment if earlier records were

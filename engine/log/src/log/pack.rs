@@ -10,19 +10,15 @@
 use std::sync::Arc;
 
 use highwater_runtime::DiskErrorKind;
-use highwater_types::{Knob, Offset};
+use highwater_types::Offset;
 
 use super::Log;
 use super::replace::TempFile;
 use crate::cleaner::{CleanError, SegmentId};
 use crate::config::SegmentCompression;
 use crate::packed;
-use crate::packed::{Goal, PackInput, PackedSegment, SegmentFile, SegmentPacker};
+use crate::packed::{Goal, PackedSegment, SegmentFile, SegmentPacker};
 use crate::segment::Segment;
-
-/// The plain size of a block, unless one batch is larger. Smaller blocks compress worse than the
-/// large batches of librdkafka's producers.
-const BLOCK_BYTES: Knob<u64> = Knob::new("log.pack.block.bytes", 512 << 10);
 
 impl Log {
     /// Whether a sealed segment that ends at or below `committed` is due for packing.
@@ -49,7 +45,9 @@ impl Log {
             && !config.is_space_short
             && segment.arrived_compressed.is_none();
         let at = self.local.index_of_version(&segment.version)?;
-        self.new_packer(at, Goal::Complete { must_probe }).map(Some)
+        self.local
+            .new_packer(at, Goal::Complete { must_probe })
+            .map(Some)
     }
 
     /// Whether [`Log::begin_extending`] has work.
@@ -76,7 +74,7 @@ impl Log {
             committed,
             is_sealed,
         };
-        self.new_packer(at, goal).map(Some)
+        self.local.new_packer(at, goal).map(Some)
     }
 
     /// Keeps the file of a pass that has caught up for the next one, unless its segment has changed.
@@ -84,30 +82,6 @@ impl Log {
         if let Ok(at) = self.local.index_of_version(&packer.version) {
             self.local.segments[at].partial.put_back(packer.output);
         }
-    }
-
-    /// Starts a pass over the segment with the index `at`, which continues its partial file.
-    pub(super) fn new_packer(
-        &mut self,
-        at: usize,
-        goal: Goal,
-    ) -> Result<SegmentPacker, CleanError> {
-        let output = self.local.segments[at].partial.take();
-        let segment = &self.local.segments[at];
-        let block_bytes = (self.local.config.segment_bytes / 2).min(BLOCK_BYTES.get()) as usize;
-        Ok(SegmentPacker::new(
-            PackInput {
-                id: segment.id(),
-                version: Arc::clone(&segment.version),
-                file: segment.healthy_file()?,
-                path: segment.path(),
-                seed: self.local.dir.crc_seed,
-            },
-            block_bytes,
-            self.local.config.packing.batch_codec,
-            goal,
-            output,
-        ))
     }
 
     /// Checks that the segment of `packer` has not been truncated, repaired, compacted or deleted.

@@ -69,11 +69,7 @@ impl Log {
         let (no, len) = (segment.no, segment.len);
         segment.arrived_compressed = arrived_compressed;
         segment.is_backlog = will_pack;
-        let cache = segment.cache_mut();
-        cache.max_timestamp = Some(max_timestamp);
-        if let Some(index) = &mut cache.index {
-            index.shrink();
-        }
+        segment.cache_mut().on_sealed(max_timestamp);
         segment.active_file().seal()?;
         self.local.index_store.put_summary(no, len, max_timestamp);
         self.local.store_size(old);

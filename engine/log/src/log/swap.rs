@@ -10,12 +10,10 @@
 //! that a header's `last_no` covers. The new file takes the number of the first input, because a
 //! higher number would supersede all later segments.
 
-use highwater_record::SegmentHeader;
 use highwater_types::SegmentNo;
 
 use super::Log;
-use super::replace::TempFile;
-use crate::cleaner::{CleanError, RewrittenSegment, SegmentId, SegmentWriter};
+use crate::cleaner::{CleanError, RewrittenSegment, SegmentWriter};
 use crate::packed::SegmentFile;
 use crate::partition_dir::REPAIR_SUFFIX;
 use crate::segment::Segment;
@@ -41,7 +39,7 @@ impl Log {
             .segments
             .find_sealed(no)
             .ok_or(CleanError::Changed)?;
-        self.segment_writer(&[segment.id()], REPAIR_SUFFIX)
+        self.local.segment_writer(&[segment.id()], REPAIR_SUFFIX)
     }
 
     /// Whether [`Log::swap_segment`] may be called for `new`: its inputs and the header of the next
@@ -122,36 +120,5 @@ impl Log {
         }
         self.check();
         Ok(())
-    }
-
-    pub(super) fn segment_writer(
-        &self,
-        inputs: &[SegmentId],
-        suffix: &'static str,
-    ) -> Result<SegmentWriter, CleanError> {
-        let at = self.local.index_of_inputs(inputs)?;
-        let (first, next) = (
-            &self.local.segments[at],
-            &self.local.segments[at + inputs.len()],
-        );
-        let header = SegmentHeader {
-            generation: first.generation.saturating_add(1),
-            last_no: SegmentNo(next.no.0 - 1),
-            ..self
-                .local
-                .dir
-                .header(first.no, first.start, first.created_ms)
-        };
-        TempFile::create(&self.local.dir.disk, &self.local.dir.path, first.no, suffix)
-            .and_then(|(temporary, file)| {
-                SegmentWriter::new(
-                    temporary,
-                    file,
-                    inputs.to_vec(),
-                    header,
-                    self.local.dir.crc_seed,
-                )
-            })
-            .map_err(CleanError::Write)
     }
 }

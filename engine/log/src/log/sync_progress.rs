@@ -18,6 +18,19 @@ pub(super) struct SyncPoint {
 }
 
 impl SyncPoint {
+    /// The sync point that `checkpoint` names.
+    pub(super) fn of_checkpoint(checkpoint: &LogCheckpoint) -> Self {
+        Self {
+            segment: checkpoint.segment,
+            position: checkpoint.position,
+            offset: checkpoint.synced,
+            max_timestamp: checkpoint.max_timestamp,
+            first_timestamp: checkpoint.first_timestamp,
+            producers_empty: checkpoint.producers_empty,
+            epoch_newest: checkpoint.epoch_newest,
+        }
+    }
+
     /// The sync point at the start of `segment`, when nothing of the segment is durable.
     pub(super) fn start_of(segment: &Segment) -> Self {
         Self {

@@ -16,7 +16,7 @@ use highwater_types::Offset;
 use super::Log;
 use super::sync_progress::SyncPoint;
 use crate::error::LogError;
-use crate::local_log::{ActiveState, NO_TIMESTAMPS, Timestamps, TruncationPoint};
+use crate::local_log::{NO_TIMESTAMPS, TruncationPoint};
 use crate::producer_state::ProducerState;
 use crate::segment::FIRST_BATCH_AT;
 
@@ -114,7 +114,13 @@ impl Log {
                         && may_shorten
                         && self.is_unsynced_after(point) =>
                 {
-                    self.truncate_in_place(point)?;
+                    self.local.truncate_in_place(point)?;
+                    self.sync.invalidate_job();
+                    self.dirty.mark_truncated(self.local.segments.active().no);
+                    // Until the shorter file is durable, a crash could mix old and new batches.
+                    self.sync.block_appends();
+                    self.meta
+                        .mark_dirty_if(self.epochs.truncate_end(point.offset));
                 }
                 done => done?,
             }
@@ -193,7 +199,11 @@ impl Log {
         let mut sync_point = None;
         if let Some(last_kept) = last_kept {
             if last_kept == at {
-                self.end_segment(last_kept, position, timestamps, may_shorten)?;
+                let file = self.local.end_segment(at, position, timestamps)?;
+                let len = if may_shorten { position } else { file.len() };
+                self.removals
+                    .add_tail(self.local.segments[at].no, len, true);
+                file.seal()?;
             }
             sync_point = Some(SyncPoint {
                 segment: self.local.segments[last_kept].no,
@@ -212,34 +222,6 @@ impl Log {
         Ok(())
     }
 
-    /// Seals the segment `at`, which holds the new log end, at `position`.
-    fn end_segment(
-        &mut self,
-        at: usize,
-        position: u64,
-        timestamps: Timestamps,
-        may_shorten: bool,
-    ) -> Result<(), LogError> {
-        let segment = &mut self.local.segments[at];
-        let no = segment.no;
-        segment.len = position;
-        segment.forget_content();
-        let cache = segment.cache_mut();
-        cache.max_timestamp = Some(timestamps.max);
-        cache.truncate_index(position);
-        if let Some(index) = &mut cache.index {
-            index.shrink();
-        }
-        self.local.index_store.delete_from(no, position);
-        self.local
-            .index_store
-            .put_summary(no, position, timestamps.max);
-        let file = self.local.segments[at].file()?;
-        let len = if may_shorten { position } else { file.len() };
-        self.removals.add_tail(no, len, true);
-        Ok(file.seal()?)
-    }
-
     /// Whether nothing after `point` was synced, so that no checkpoint can cover it and no replay
     /// of the journal can restore it.
     fn is_unsynced_after(&self, point: TruncationPoint) -> bool {
@@ -249,44 +231,5 @@ impl Log {
             && !self
                 .journaled
                 .has_entries_after(self.local.segments.active().no, point.position)
-    }
-
-    /// Truncates the active segment's file in place. Appends are blocked until the next sync.
-    fn truncate_in_place(&mut self, point: TruncationPoint) -> Result<(), LogError> {
-        let TruncationPoint {
-            at,
-            offset: new_end,
-            position,
-            ..
-        } = point;
-        let timestamps = self
-            .local
-            .timestamps_before(&self.local.segments[at], position);
-        let file = self.local.segments[at].file()?;
-        file.truncate(position)?;
-        let segment = &mut self.local.segments[at];
-        (segment.len, segment.end) = (position, new_end);
-        segment.forget_content();
-        let no = segment.no;
-        segment.cache_mut().truncate_index(position);
-        self.local.index_store.delete_from(no, position);
-        self.local.active = ActiveState {
-            max_timestamp: timestamps.max,
-            first_timestamp: timestamps.first,
-            first_append_ms: self
-                .local
-                .active
-                .first_append_ms
-                .filter(|_| position > FIRST_BATCH_AT),
-            roll_checked: self.local.active.roll_checked.min(new_end),
-            stored_entry_due_at: position,
-            last_fingerprint: Some(0),
-            ..self.local.active
-        };
-        self.sync.invalidate_job();
-        self.dirty.mark_truncated(no);
-        self.sync.block_appends();
-        self.meta.mark_dirty_if(self.epochs.truncate_end(new_end));
-        Ok(())
     }
 }

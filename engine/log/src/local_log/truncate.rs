@@ -1,9 +1,11 @@
-//! Finds where in its file a segment is truncated, and the timestamps of what remains.
+//! Finds where in its file a segment is truncated, and shortens the segment.
 
+use highwater_runtime::{DiskError, FileBackend};
 use highwater_types::Offset;
 
-use super::LocalLog;
+use super::{ActiveState, LocalLog};
 use crate::error::ReadError;
+use crate::packed::SegmentFile;
 use crate::scan::BatchScanner;
 use crate::segment::{FIRST_BATCH_AT, Segment};
 
@@ -31,6 +33,56 @@ pub(crate) struct Timestamps {
 pub(crate) const NO_TIMESTAMPS: Timestamps = Timestamps { max: -1, first: -1 };
 
 impl LocalLog {
+    /// Truncates the active segment's file in place.
+    pub(crate) fn truncate_in_place(&mut self, point: TruncationPoint) -> Result<(), DiskError> {
+        let TruncationPoint {
+            at,
+            offset: new_end,
+            position,
+            ..
+        } = point;
+        let timestamps = self.timestamps_before(&self.segments[at], position);
+        let file = self.segments[at].file()?;
+        file.truncate(position)?;
+        let segment = &mut self.segments[at];
+        (segment.len, segment.end) = (position, new_end);
+        segment.forget_content();
+        let no = segment.no;
+        segment.cache_mut().truncate_index(position);
+        self.index_store.delete_from(no, position);
+        self.active = ActiveState {
+            max_timestamp: timestamps.max,
+            first_timestamp: timestamps.first,
+            first_append_ms: self
+                .active
+                .first_append_ms
+                .filter(|_| position > FIRST_BATCH_AT),
+            roll_checked: self.active.roll_checked.min(new_end),
+            stored_entry_due_at: position,
+            last_fingerprint: Some(0),
+            ..self.active
+        };
+        Ok(())
+    }
+
+    /// Ends the segment with the index `at` at `position`, and returns its file, which is unchanged.
+    pub(crate) fn end_segment(
+        &mut self,
+        at: usize,
+        position: u64,
+        timestamps: Timestamps,
+    ) -> Result<SegmentFile, DiskError> {
+        let segment = &mut self.segments[at];
+        segment.len = position;
+        segment.forget_content();
+        segment.cache_mut().truncate_index(position);
+        segment.cache_mut().on_sealed(timestamps.max);
+        self.index_store.delete_from(segment.no, position);
+        self.index_store
+            .put_summary(segment.no, position, timestamps.max);
+        segment.file()
+    }
+
     /// The start of the batch that contains `end`, or `end` itself if corruption or an unreadable
     /// sector hides that batch.
     pub(crate) fn truncation_point(&self, end: Offset) -> TruncationPoint {
