@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, MutexGuard, OnceLock};
 
-use highwater_record::{Corrupt, SegmentHeader};
+use highwater_record::{BatchHead, Corrupt, SegmentHeader};
 use highwater_runtime::{DiskError, FileBackend, Lock};
 use highwater_types::{Offset, SegmentBoundary, SegmentNo};
 
@@ -55,6 +55,23 @@ pub(crate) struct Segment {
     /// Replaced together with the file, so that a packed copy of the old file is not swapped in.
     pub(crate) version: Arc<()>,
     cache: Lock<Cache>,
+}
+
+/// The place in a segment at which one batch ends and the next one starts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BatchBoundary {
+    pub(crate) position: u64,
+    pub(crate) offset: Offset,
+}
+
+impl BatchBoundary {
+    /// The end of the batch `head`, which starts at position `at`.
+    pub(crate) fn after(at: u64, head: &BatchHead) -> Self {
+        Self {
+            position: at + head.len() as u64,
+            offset: head.end_offset(),
+        }
+    }
 }
 
 /// What is needed to open a packed file again without reading it.

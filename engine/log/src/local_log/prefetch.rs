@@ -28,10 +28,25 @@ const STEP_BYTES: usize = 256 << 10;
 /// A load that has already started. It does not need the log's lock.
 pub type Prefetch = Pin<Box<dyn Future<Output = Result<(), DiskError>>>>;
 
-/// The largest timestamps of sealed segments, as read from the index store. Each has the number
-/// and the summary tag of its segment.
+/// The largest timestamps of sealed segments, as read from the index store.
 #[derive(Debug)]
-pub struct MaxTimestamps(Vec<(SegmentNo, u64, i64)>);
+pub struct MaxTimestamps(Vec<Summary>);
+
+#[derive(Debug)]
+struct Summary {
+    no: SegmentNo,
+    /// The segment's `summary_tag` when the load began.
+    tag: u64,
+    max_timestamp: i64,
+}
+
+/// A read that a prefetch prepares.
+#[derive(Clone, Copy)]
+struct PlannedRead {
+    /// The first offset, relative to the segment's start offset.
+    offset_delta: u32,
+    max_bytes: usize,
+}
 
 impl LocalLog {
     /// Loads the bytes that [`crate::Log::find`] would read at `from` into the page cache, or for a packed
@@ -52,16 +67,15 @@ impl LocalLog {
                 ReadFormat::Frames,
             );
         }
-        let wanted = delta(from, segment.start);
-        if let Some(load) = self.load_index(rt, segment, &file, Some((wanted, max_bytes))) {
+        let read = PlannedRead {
+            offset_delta: delta(from, segment.start),
+            max_bytes,
+        };
+        if let Some(load) = self.load_index(rt, segment, &file, Some(read)) {
             return Some(load);
         }
         self.ensure_index(segment, &file).ok()?;
-        let range = read_range(
-            segment.cache().index.as_ref()?,
-            (wanted, max_bytes),
-            segment.len,
-        );
+        let range = read_range(segment.cache().index.as_ref()?, read, segment.len);
         let len = usize::try_from(range.end.checked_sub(range.start)?).ok()?;
         let fetching = file.prefetch(range.start, len)?;
         // The segment was evicted from the page cache. The bytes now read from disk, in this range
@@ -88,7 +102,14 @@ impl LocalLog {
         }
         let rt = rt.clone();
         let job = move || {
-            let found = |(no, tag)| Some((no, tag, kv_index.summary(&kv, no, tag)?));
+            let found = |(no, tag)| {
+                let max_timestamp = kv_index.summary(&kv, no, tag)?;
+                Some(Summary {
+                    no,
+                    tag,
+                    max_timestamp,
+                })
+            };
             MaxTimestamps(unknown.into_iter().filter_map(found).collect())
         };
         Some(async move { rt.compute(job).await })
@@ -97,11 +118,19 @@ impl LocalLog {
     /// Keeps the timestamps of those segments that have not changed since they were loaded.
     pub fn set_max_timestamps(&self, loaded: MaxTimestamps) {
         let sealed = self.segments.sealed();
-        for (no, tag, max) in loaded.0 {
+        for Summary {
+            no,
+            tag,
+            max_timestamp,
+        } in loaded.0
+        {
             if let Ok(at) = sealed.binary_search_by_key(&no, |segment| segment.no)
                 && sealed[at].summary_tag() == tag
             {
-                sealed[at].cache().max_timestamp.get_or_insert(max);
+                sealed[at]
+                    .cache()
+                    .max_timestamp
+                    .get_or_insert(max_timestamp);
             }
         }
     }
@@ -148,14 +177,14 @@ impl LocalLog {
     }
 
     /// Loads on the compute pool what [`LocalLog::ensure_index`] reads: the stored entries, and the
-    /// batches after the last one. Also loads the batches of `read`, an offset delta with a byte
-    /// limit. Returns `None` if the entries are in memory.
+    /// batches after the last one. Also loads the batches of `read`.
+    /// Returns `None` if the entries are in memory.
     fn load_index(
         &self,
         rt: &Runtime,
         segment: &Segment,
         file: &SegmentFile,
-        read: Option<(u32, usize)>,
+        read: Option<PlannedRead>,
     ) -> Option<Prefetch> {
         let slot = {
             let cache = segment.cache();
@@ -186,13 +215,12 @@ impl LocalLog {
     }
 }
 
-/// The positions that a read of `max_bytes` at the offset delta `wanted` may touch, in a segment of
-/// `len` bytes.
-fn read_range(index: &PositionIndex, (wanted, max_bytes): (u32, usize), len: u64) -> Range<u64> {
-    let PositionBounds { floor: at, next } = index.position_bounds(wanted);
+/// The positions that `read` may touch in a segment of `len` bytes.
+fn read_range(index: &PositionIndex, read: PlannedRead, len: u64) -> Range<u64> {
+    let PositionBounds { floor: at, next } = index.position_bounds(read.offset_delta);
     let at = at.unwrap_or(FIRST_BATCH_AT);
     let next = next.unwrap_or(len).min(at + SEEK_BYTES_MAX);
-    at..next.saturating_add(max_bytes as u64).min(len)
+    at..next.saturating_add(read.max_bytes as u64).min(len)
 }
 
 /// Reads `range` and discards the bytes. Unlike a view, this is safe while the file is truncated.

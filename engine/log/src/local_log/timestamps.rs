@@ -88,14 +88,8 @@ impl<'a> TimestampSearch<'a> {
                     continue;
                 }
                 let found = self.record_for_time(segment, scanner.file(), at, &head, timestamp)?;
-                if let Some((offset, timestamp)) = found {
-                    let epoch = head.facts.leader_epoch;
-                    let response = TimestampAndOffset {
-                        offset,
-                        timestamp,
-                        epoch,
-                    };
-                    return Ok((offset < self.limit).then_some(response));
+                if let Some(found) = found {
+                    return Ok((found.offset < self.limit).then_some(found));
                 }
             }
             if !scanner.reached_end() {
@@ -131,7 +125,7 @@ impl<'a> TimestampSearch<'a> {
         at: u64,
         head: &BatchHead,
         timestamp: i64,
-    ) -> Result<Option<(Offset, i64)>, ReadError> {
+    ) -> Result<Option<TimestampAndOffset>, ReadError> {
         if matches!(
             head.facts.kind,
             BatchKind::Placeholder | BatchKind::SegmentHeader
@@ -146,7 +140,11 @@ impl<'a> TimestampSearch<'a> {
         for frame in batch.frames() {
             let frame = frame.map_err(|corrupt| segment.corrupt(corrupt))?;
             if frame.offset >= self.local.start && frame.timestamp >= timestamp {
-                return Ok(Some((frame.offset, frame.timestamp)));
+                return Ok(Some(TimestampAndOffset {
+                    offset: frame.offset,
+                    timestamp: frame.timestamp,
+                    epoch: head.facts.leader_epoch,
+                }));
             }
         }
         Ok(None)

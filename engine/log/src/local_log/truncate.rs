@@ -7,7 +7,7 @@ use super::{ActiveState, LocalLog};
 use crate::error::ReadError;
 use crate::packed::SegmentFile;
 use crate::scan::BatchScanner;
-use crate::segment::{FIRST_BATCH_AT, Segment};
+use crate::segment::{BatchBoundary, FIRST_BATCH_AT, Segment};
 
 /// The point at which a log is truncated.
 #[derive(Clone, Copy, Debug)]
@@ -144,18 +144,21 @@ impl LocalLog {
 
     /// The end position and end offset of a sealed segment's last live batch. Truncated batches may
     /// follow it in the file.
-    pub(crate) fn content_end(&self, segment: &Segment) -> Result<(u64, Offset), ReadError> {
+    pub(crate) fn content_end(&self, segment: &Segment) -> Result<BatchBoundary, ReadError> {
         let last = segment.end.0.checked_sub(1).map(Offset);
         let Some(last) = last.filter(|last| *last >= segment.start) else {
-            return Ok((FIRST_BATCH_AT.min(segment.len), segment.start));
+            return Ok(BatchBoundary {
+                position: FIRST_BATCH_AT.min(segment.len),
+                offset: segment.start,
+            });
         };
         match self.seek(segment, last) {
-            Ok(found) => {
-                let len = found.at + found.head.len() as u64;
-                Ok((len, found.head.end_offset()))
-            }
+            Ok(found) => Ok(BatchBoundary::after(found.at, &found.head)),
             // The segment lost its last records earlier; the remaining ones end here.
-            Err(ReadError::Missing { at, .. }) => Ok((at, segment.end)),
+            Err(ReadError::Missing { at, .. }) => Ok(BatchBoundary {
+                position: at,
+                offset: segment.end,
+            }),
             Err(error) => Err(error),
         }
     }

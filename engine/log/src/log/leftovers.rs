@@ -5,7 +5,7 @@ use highwater_runtime::DiskErrorKind;
 use highwater_types::Offset;
 
 use super::Log;
-use super::pending_removals::Leftover;
+use super::pending_removals::{Leftover, Restorable};
 use super::recover::Recovery;
 use crate::error::LogError;
 use crate::segment::Segment;
@@ -67,11 +67,11 @@ impl Log {
         if is_broken {
             // Keep the corrupt file unchanged for inspection.
         } else if old.is_empty() && lost.is_none() {
-            self.removals.add_file(old.path(), false);
+            self.removals.add_file(old.path(), Restorable::Nothing);
             self.local.segments.remove(last);
         } else {
             old.cache_mut().max_timestamp = Some(active.max_timestamp);
-            self.removals.add_tail(old.no, len, false);
+            self.removals.add_tail(old.no, len, Restorable::Nothing);
         }
         self.local.segments.join();
         Ok(())
@@ -80,7 +80,8 @@ impl Log {
     /// Schedules the file of `segment`, which is no longer in the log, for removal once its
     /// replacement is durable. A power loss before that restores the old log.
     pub(super) fn discard_segment(&mut self, segment: &Segment) {
-        self.removals.add_file(segment.path(), !segment.is_empty());
+        self.removals
+            .add_file(segment.path(), Restorable::records_if(!segment.is_empty()));
         self.sync.invalidate_job();
         self.local.index_store.delete_from(segment.no, 0);
     }

@@ -40,7 +40,10 @@ pub(super) enum MetaWrite {
     /// The file was not dirty.
     Skipped,
     /// The file is durable with this log start offset and next segment number.
-    Published(Offset, SegmentNo),
+    Published {
+        start: Offset,
+        next_segment: SegmentNo,
+    },
     /// The disk was full, and the old file remains.
     NoSpace,
 }
@@ -154,7 +157,10 @@ impl MetaFile {
         self.is_stalled = write == MetaWrite::NoSpace;
         match write {
             MetaWrite::Skipped => {}
-            MetaWrite::Published(start, next_segment) => {
+            MetaWrite::Published {
+                start,
+                next_segment,
+            } => {
                 (self.durable_start, self.synced_below) = (start, next_segment);
                 self.has_stale_epochs = false;
             }
@@ -197,7 +203,10 @@ mod tests {
         assert!(file.needs_sync() && file.has_stale_epochs());
         assert_eq!(file.durable_start(), Offset::ZERO);
         file.begin_write(Offset(3));
-        file.finish_write(MetaWrite::Published(Offset(3), SegmentNo(2)));
+        file.finish_write(MetaWrite::Published {
+            start: Offset(3),
+            next_segment: SegmentNo(2),
+        });
         assert!(!file.needs_sync() && !file.has_stale_epochs());
         assert_eq!(file.durable_start(), Offset(3));
     }
@@ -216,7 +225,10 @@ mod tests {
         let mut file = MetaFile::default();
         file.on_roll(SegmentNo(1));
         assert!(file.begin_write(Offset::ZERO).is_some());
-        file.finish_write(MetaWrite::Published(Offset::ZERO, SegmentNo(2)));
+        file.finish_write(MetaWrite::Published {
+            start: Offset::ZERO,
+            next_segment: SegmentNo(2),
+        });
         file.on_roll(SegmentNo(1));
         assert!(!file.needs_sync());
         file.on_roll(SegmentNo(2));

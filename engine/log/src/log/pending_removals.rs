@@ -20,8 +20,7 @@ pub(super) struct PendingRemovals {
     pub(super) has_failed: bool,
     /// Oldest first.
     deletes: Vec<PendingDelete>,
-    /// Each with whether it starts with a complete batch, which a power loss could restore.
-    leftovers: Vec<(Leftover, bool)>,
+    leftovers: Vec<(Leftover, Restorable)>,
     /// The removal of the latest leftovers is durable once `sync_count` reaches this value.
     leftovers_gone_at: u64,
 }
@@ -33,6 +32,24 @@ pub(super) enum Leftover {
     Tail { no: SegmentNo, len: u64 },
     /// A whole segment file.
     Segment { path: String },
+}
+
+/// What a power loss could restore into the log from a leftover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Restorable {
+    Nothing,
+    /// The leftover starts with a complete batch.
+    Records,
+}
+
+impl Restorable {
+    pub(super) fn records_if(has_records: bool) -> Self {
+        if has_records {
+            Self::Records
+        } else {
+            Self::Nothing
+        }
+    }
 }
 
 /// A deleted segment whose file has not been removed yet.
@@ -62,7 +79,9 @@ impl PendingRemovals {
     /// The leftovers whose records a power loss could restore into the log.
     pub(super) fn restorable_leftovers(&self) -> impl Iterator<Item = &Leftover> {
         let leftovers = self.leftovers.iter();
-        leftovers.filter_map(|(leftover, has_records)| has_records.then_some(leftover))
+        leftovers.filter_map(|(leftover, restorable)| {
+            (*restorable == Restorable::Records).then_some(leftover)
+        })
     }
 
     /// Whether the active segment is empty and the previous segment follows a truncation that is
@@ -93,15 +112,15 @@ impl PendingRemovals {
     }
 
     /// Adds the bytes of segment `no` from position `len` on as a leftover.
-    pub(super) fn add_tail(&mut self, no: SegmentNo, len: u64, has_records: bool) {
+    pub(super) fn add_tail(&mut self, no: SegmentNo, len: u64, restorable: Restorable) {
         self.leftovers
-            .push((Leftover::Tail { no, len }, has_records));
+            .push((Leftover::Tail { no, len }, restorable));
     }
 
     /// Adds the segment file at `path` as a leftover.
-    pub(super) fn add_file(&mut self, path: String, has_records: bool) {
+    pub(super) fn add_file(&mut self, path: String, restorable: Restorable) {
         self.leftovers
-            .push((Leftover::Segment { path }, has_records));
+            .push((Leftover::Segment { path }, restorable));
     }
 
     pub(super) fn add_delete(&mut self, delete: PendingDelete) {
@@ -119,7 +138,7 @@ impl PendingRemovals {
     /// that they wait for may never be reached.
     pub(super) fn on_reset(&mut self) {
         for delete in std::mem::take(&mut self.deletes) {
-            self.add_file(delete.path, true);
+            self.add_file(delete.path, Restorable::Records);
         }
     }
 
@@ -140,7 +159,8 @@ impl PendingRemovals {
     /// Returns the number of removed files.
     pub(super) fn remove_due(
         &mut self,
-        (durable_start, sync_count): (Offset, u64),
+        durable_start: Offset,
+        sync_count: u64,
         now_ms: i64,
         mut remove: impl FnMut(&str) -> bool,
     ) -> usize {
@@ -229,7 +249,7 @@ mod tests {
             (10, 1, 50, 1),
             (20, 1, 50, 2),
         ] {
-            let got = two_deletes().remove_due((Offset(start), sync_count), now_ms, |_| true);
+            let got = two_deletes().remove_due(Offset(start), sync_count, now_ms, |_| true);
             assert_eq!(got, removed, "{start} {sync_count} {now_ms}");
         }
     }
@@ -237,7 +257,7 @@ mod tests {
     #[test]
     fn a_file_waits_until_the_removal_of_leftovers_is_durable() {
         let mut removals = two_deletes();
-        removals.add_tail(SegmentNo(2), 100, true);
+        removals.add_tail(SegmentNo(2), 100, Restorable::Records);
         assert_eq!(removals.due_ms(Offset(20), 1), None);
         assert_eq!(removals.take_leftovers(1).count(), 1);
         assert_eq!(removals.due_ms(Offset(20), 1), None);
@@ -247,7 +267,7 @@ mod tests {
     #[test]
     fn a_failed_removal_stays_pending() {
         let mut removals = two_deletes();
-        let removed = removals.remove_due((Offset(20), 1), 50, |path| path == "1");
+        let removed = removals.remove_due(Offset(20), 1, 50, |path| path == "1");
         assert_eq!((removed, removals.has_failed), (1, true));
         assert_eq!(removals.restorable_starts(Offset::ZERO), [Offset(0)]);
     }
@@ -263,7 +283,7 @@ mod tests {
     #[test]
     fn a_reset_turns_deleted_segments_into_restorable_leftovers() {
         let mut removals = two_deletes();
-        removals.add_file("empty".to_owned(), false);
+        removals.add_file("empty".to_owned(), Restorable::Nothing);
         removals.on_reset();
         assert_eq!(removals.restorable_leftovers().count(), 2);
         assert!(removals.restorable_starts(Offset::ZERO).is_empty());

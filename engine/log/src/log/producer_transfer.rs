@@ -98,7 +98,7 @@ impl Log {
                 .snapshots
                 .pending
                 .iter()
-                .all(|pending| pending.0 != end)
+                .all(|pending| pending.offset != end)
         {
             self.producers.missing_from = Some(ProducerId(0));
         }

@@ -11,7 +11,7 @@ use crate::error::ReadError;
 use crate::index::delta;
 use crate::local_log::{LocatedBatch, PACKED_BYTES_MAX};
 use crate::scan::BatchScanner;
-use crate::segment::Segment;
+use crate::segment::{BatchBoundary, Segment};
 use crate::verified::VerifiedRanges;
 
 /// Complete batches that may still need checksum verification before they are served.
@@ -130,7 +130,10 @@ impl Log {
             Some(_) => max_bytes.min(PACKED_BYTES_MAX.get()),
             None => max_bytes,
         };
-        let (end_at, end) = segment.extent(&first, limit, max_bytes);
+        let BatchBoundary {
+            position: end_at,
+            offset: end,
+        } = segment.end_of_read(&first, limit, max_bytes);
         let bytes = first.file.view(at, (end_at - at) as usize)?;
         let slice = ReadSlice {
             bytes,
@@ -153,10 +156,10 @@ impl Log {
 }
 
 impl Segment {
-    /// The end of the last batch from `first` on that fits, as position and offset.
-    fn extent(&self, first: &LocatedBatch, limit: Offset, max_bytes: usize) -> (u64, Offset) {
+    /// The end of the last batch from `first` on that fits into `max_bytes` and below `limit`.
+    fn end_of_read(&self, first: &LocatedBatch, limit: Offset, max_bytes: usize) -> BatchBoundary {
         let target = first.at.saturating_add(max_bytes as u64);
-        let mut fits = (first.at + first.head.len() as u64, first.head.end_offset());
+        let mut fits = BatchBoundary::after(first.at, &first.head);
         let limit_delta = delta(limit, self.start);
         let entry = self
             .cache()
@@ -164,23 +167,24 @@ impl Segment {
             .as_ref()
             .and_then(|index| index.floor_position(target, limit_delta));
         if let Some(entry) = entry
-            && u64::from(entry.position) > fits.0
+            && u64::from(entry.position) > fits.position
             && self.is_entry_valid(&first.file, entry) == Ok(true)
         {
-            fits = (
-                u64::from(entry.position),
-                self.start.plus(entry.offset_delta.into()),
-            );
+            fits = BatchBoundary {
+                position: u64::from(entry.position),
+                offset: self.start.plus(entry.offset_delta.into()),
+            };
         }
         let mut scanner =
-            BatchScanner::new(&first.file, fits.0, self.len, self.dir.crc_seed).until(self.end);
+            BatchScanner::new(&first.file, fits.position, self.len, self.dir.crc_seed)
+                .until(self.end);
         // Corruption ends the slice here. The next read starts at it and reports it.
         while let Ok(Some((at, head))) = scanner.next() {
-            let end_at = at + head.len() as u64;
-            if end_at > target || head.end_offset() > limit {
+            let end = BatchBoundary::after(at, &head);
+            if end.position > target || end.offset > limit {
                 break;
             }
-            fits = (end_at, head.end_offset());
+            fits = end;
         }
         fits
     }

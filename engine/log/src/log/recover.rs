@@ -4,6 +4,7 @@ use highwater_record::{BatchHead, Corrupt, CorruptReason};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
 use super::Log;
+use super::pending_removals::Restorable;
 use super::recovery_point::{RecoveryPoint, is_lost, truncation_since};
 use super::rewrite::{Rewriter, rewrite_header};
 use super::sync_progress::SyncPoint;
@@ -15,7 +16,7 @@ use crate::meta::PartitionMeta;
 use crate::partition_dir::Files;
 use crate::report::RecoveryReport;
 use crate::scan::{ScanError, has_batch_at};
-use crate::segment::{FIRST_BATCH_AT, Segment};
+use crate::segment::{BatchBoundary, FIRST_BATCH_AT, Segment};
 use crate::verified::VerifiedRanges;
 
 /// The state shared by the steps of [`Log::open`].
@@ -295,12 +296,16 @@ impl Log {
         };
         let segment = &self.local.segments[before];
         let (no, file_len) = (segment.no, segment.len);
-        let Ok((len, end)) = self.local.content_end(segment) else {
+        let Ok(BatchBoundary {
+            position: len,
+            offset: end,
+        }) = self.local.content_end(segment)
+        else {
             return true;
         };
         if end <= truncated_to && len < file_len {
             self.local.segments[before].len = len;
-            self.removals.add_tail(no, len, true);
+            self.removals.add_tail(no, len, Restorable::Records);
         }
         end <= truncated_to
     }
@@ -382,7 +387,8 @@ impl Log {
                 let segment = &self.local.segments[at];
                 let file = segment.file()?;
                 let has_records = has_batch_at(&file, valid_len, file_len, self.local.dir.crc_seed);
-                self.removals.add_tail(segment.no, valid_len, has_records);
+                self.removals
+                    .add_tail(segment.no, valid_len, Restorable::records_if(has_records));
             }
             self.local.segments[at].cache_mut().max_timestamp = Some(active.max_timestamp);
             offset = self.local.segments[at + 1].start;

@@ -235,8 +235,9 @@ impl Log {
         }
         self.local.segments.active_mut().created_ms = created_ms;
         self.dirty.mark_truncated(no);
+        let needs_meta = false; // The log start offset is unchanged.
         self.sync
-            .on_reset(SyncPoint::start_of(&self.local.segments[0]), false);
+            .on_reset(SyncPoint::start_of(&self.local.segments[0]), needs_meta);
         Ok(())
     }
 

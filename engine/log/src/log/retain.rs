@@ -187,9 +187,11 @@ impl Log {
 
     /// Removes the files of deleted segments that are due. Returns their number.
     fn remove_pending_deletes(&mut self, now_ms: i64) -> usize {
-        let durable = (self.meta.durable_start(), self.sync.done_count());
+        let (durable_start, sync_count) = (self.meta.durable_start(), self.sync.done_count());
         let remove = |path: &str| self.local.dir.try_remove(path);
-        let removed = self.removals.remove_due(durable, now_ms, remove);
+        let removed = self
+            .removals
+            .remove_due(durable_start, sync_count, now_ms, remove);
         if removed > 0 {
             self.dirty.mark_dir();
         }

@@ -5,7 +5,7 @@ use highwater_runtime::{DiskError, DiskErrorKind, FileBackend};
 use highwater_types::{Offset, Position, SegmentNo};
 
 use super::dirty_files::DirtyFiles;
-use super::pending_removals::PendingRemovals;
+use super::pending_removals::{PendingRemovals, Restorable};
 use crate::checkpoint::LogCheckpoint;
 use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
@@ -48,7 +48,7 @@ impl SegmentLoader<'_> {
             {
                 // The cleaner merged this segment into the previous one: see `swap`.
                 let path = self.local.dir.segment_path(*no);
-                self.removals.add_file(path, false);
+                self.removals.add_file(path, Restorable::Nothing);
                 self.dirty.mark_dir();
                 continue;
             }
@@ -138,7 +138,8 @@ impl SegmentLoader<'_> {
                 let file = old.file()?;
                 let has_records =
                     has_batch_at(&file, FIRST_BATCH_AT, old.len, self.local.dir.crc_seed);
-                self.removals.add_file(old.path(), has_records);
+                self.removals
+                    .add_file(old.path(), Restorable::records_if(has_records));
             }
             self.local.segments.push(segment);
         }

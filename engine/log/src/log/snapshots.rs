@@ -25,6 +25,13 @@ const PRODUCER_BYTES: u64 = 200;
 /// This many of the newest snapshots are kept even if they are not at a segment start.
 const NEWEST_KEPT_COUNT: usize = 2;
 
+/// A snapshot that is written, but not durable yet.
+#[derive(Clone)]
+pub(super) struct PendingSnapshot {
+    pub(super) offset: Offset,
+    pub(super) file: File,
+}
+
 /// The snapshot files of a log.
 ///
 /// `durable` is strictly ascending, no two pending files have the same offset, and no snapshot is
@@ -34,7 +41,7 @@ pub(super) struct Snapshots {
     /// The offsets of durable snapshots, in ascending order.
     pub(super) durable: Vec<Offset>,
     /// Files that a sync job must make durable.
-    pub(super) pending: Vec<(Offset, File)>,
+    pub(super) pending: Vec<PendingSnapshot>,
     /// Bytes appended since the last snapshot.
     pub(super) since_bytes: u64,
     /// The pending snapshot that a background flush makes durable, so that it needs no sync job.
@@ -54,14 +61,14 @@ impl Snapshots {
 
     /// The offsets of all snapshots, durable or not, in no particular order.
     pub(super) fn offsets(&self) -> impl Iterator<Item = Offset> {
-        let pending = self.pending.iter().map(|(offset, _)| offset);
+        let pending = self.pending.iter().map(|snapshot| &snapshot.offset);
         self.durable.iter().chain(pending).copied()
     }
 
     pub(super) fn needs_sync(&self) -> bool {
         self.pending
             .iter()
-            .any(|(offset, _)| Some(*offset) != self.flushing)
+            .any(|snapshot| Some(snapshot.offset) != self.flushing)
     }
 
     /// Whether enough was appended since the last snapshot that the next sync job must write one.
@@ -87,7 +94,7 @@ impl Snapshots {
         };
         dirty.mark_dir();
         match created.and_then(|file| file.append(&[content]).map(|_| file)) {
-            Ok(file) => self.pending.push((offset, file)),
+            Ok(file) => self.pending.push(PendingSnapshot { offset, file }),
             Err(_) => {
                 let _ = self.dir.disk.remove(&path);
             }
@@ -118,7 +125,7 @@ impl Snapshots {
             .and_then(|file| file.rewrite(0, &content).map(|()| file));
         let is_intact = producer_state::decode(&content).is_some();
         if let (Ok(file), true) = (written, is_intact) {
-            self.pending.push((offset, file));
+            self.pending.push(PendingSnapshot { offset, file });
             dirty.mark_dir();
         }
         is_intact
@@ -129,7 +136,7 @@ impl Snapshots {
         self.flushing = None;
         let durable = std::mem::take(&mut self.durable);
         let pending = std::mem::take(&mut self.pending);
-        let pending_offsets = pending.iter().map(|(offset, _)| offset);
+        let pending_offsets = pending.iter().map(|snapshot| &snapshot.offset);
         let all = durable.iter().chain(pending_offsets);
         for offset in all.filter(|offset| is_stale(offset)) {
             let _ = self.dir.disk.remove(&self.dir.snapshot_path(*offset));
@@ -141,7 +148,7 @@ impl Snapshots {
             .collect();
         self.pending = pending
             .into_iter()
-            .filter(|(offset, _)| !is_stale(offset))
+            .filter(|snapshot| !is_stale(&snapshot.offset))
             .collect();
     }
 
@@ -182,7 +189,8 @@ impl Snapshots {
 
     /// Marks the snapshots at `offsets` as durable, except for those past the log end offset `end`.
     pub(super) fn mark_synced(&mut self, offsets: &[Offset], end: Offset) {
-        self.pending.retain(|(offset, _)| !offsets.contains(offset));
+        self.pending
+            .retain(|snapshot| !offsets.contains(&snapshot.offset));
         self.durable
             .extend(offsets.iter().filter(|offset| **offset <= end));
         self.durable.sort_unstable();
@@ -197,8 +205,10 @@ impl Snapshots {
             durable.is_sorted_by(|older, newer| older < newer),
             "the durable snapshots {durable:?} are out of order"
         );
-        for (at, (offset, _)) in self.pending.iter().enumerate() {
-            let is_repeated = self.pending[..at].iter().any(|(other, _)| other == offset);
+        for (at, PendingSnapshot { offset, .. }) in self.pending.iter().enumerate() {
+            let is_repeated = self.pending[..at]
+                .iter()
+                .any(|earlier| earlier.offset == *offset);
             assert!(!is_repeated, "the snapshot at {offset} is pending twice");
         }
         for offset in self.offsets() {

@@ -13,6 +13,7 @@
 use highwater_types::SegmentNo;
 
 use super::Log;
+use super::pending_removals::Restorable;
 use crate::cleaner::{CleanError, RewrittenSegment, SegmentWriter};
 use crate::packed::SegmentFile;
 use crate::partition_dir::REPAIR_SUFFIX;
@@ -106,7 +107,7 @@ impl Log {
         (cache.index, cache.max_timestamp) = (Some(new.index), Some(max_timestamp));
         let inputs = at..at + new.inputs.len();
         for old in self.local.segments.replace(inputs, segment).iter().skip(1) {
-            self.removals.add_file(old.path(), false);
+            self.removals.add_file(old.path(), Restorable::Nothing);
         }
         self.local.store_size(at);
         self.dirty.mark_dir();

@@ -11,13 +11,14 @@
 
 use bytes::Bytes;
 use highwater_journal::{Commit, Journal};
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, FileBackend, Kv, KvOp};
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, FileBackend, Kv, KvOp};
 use highwater_types::{Offset, SegmentNo};
 
 use super::Log;
 use super::dirty_files::DirtyFiles;
 use super::journaled::Reclaim;
 use super::meta_file::MetaWrite;
+use super::snapshots::PendingSnapshot;
 use super::sync_progress::SyncPoint;
 use crate::checkpoint::LogCheckpoint;
 use crate::meta::PartitionMeta;
@@ -30,8 +31,8 @@ pub struct SyncJob {
     dir: String,
     dirty: DirtyFiles,
     files: Vec<SegmentFile>,
-    snapshots: Vec<(Offset, File)>,
-    meta: Option<(Bytes, Offset, SegmentNo)>,
+    snapshots: Vec<PendingSnapshot>,
+    meta: Option<EncodedMeta>,
     /// The log was reset, so nothing is durable without `partition.meta`. A full disk is then an
     /// error.
     needs_meta: bool,
@@ -40,6 +41,13 @@ pub struct SyncJob {
     point: SyncPoint,
     /// The checkpoint after a flush.
     checkpoint: Option<LogCheckpoint>,
+}
+
+/// The content of `partition.meta`, and what holds once it is durable.
+struct EncodedMeta {
+    content: Bytes,
+    start: Offset,
+    next_segment: SegmentNo,
 }
 
 /// The proof that a [`SyncJob`] succeeded, for [`Log::finish_sync`].
@@ -83,17 +91,27 @@ impl SyncJob {
         if let Some(reclaim) = self.reclaim {
             reclaim.finish(&self.dir).await?;
         }
-        for (_, file) in &self.snapshots {
+        for PendingSnapshot { file, .. } in &self.snapshots {
             file.sync().await?;
         }
         if self.dirty.has_root() {
             self.disk.sync_dir("").await?;
         }
         let mut meta = MetaWrite::Skipped;
-        if let Some((content, start, next_segment)) = self.meta {
+        if let Some(EncodedMeta {
+            content,
+            start,
+            next_segment,
+        }) = self.meta
+        {
             let path = format!("{}/{}", self.dir, crate::meta::FILE);
             match self.disk.publish(&path, content).await {
-                Ok(()) => meta = MetaWrite::Published(start, next_segment),
+                Ok(()) => {
+                    meta = MetaWrite::Published {
+                        start,
+                        next_segment,
+                    }
+                }
                 Err(error) if error.kind == DiskErrorKind::Full && !self.needs_meta => {
                     meta = MetaWrite::NoSpace;
                 }
@@ -110,7 +128,7 @@ impl SyncJob {
             snapshots: self
                 .snapshots
                 .into_iter()
-                .map(|(offset, _)| offset)
+                .map(|snapshot| snapshot.offset)
                 .collect(),
             meta,
             checkpoint: self.checkpoint,
@@ -175,7 +193,11 @@ impl Log {
                 first_tombstone: self.compaction.first_tombstone,
             };
             self.compaction.in_flight = Some(meta.compaction);
-            (meta.encode(), log_start, self.local.segments.next_no())
+            EncodedMeta {
+                content: meta.encode(),
+                start: log_start,
+                next_segment: self.local.segments.next_no(),
+            }
         });
         self.sync.begin_job();
         Some(SyncJob {
@@ -211,7 +233,7 @@ impl Log {
         let compaction = self.compaction.in_flight.take();
         match done.meta {
             MetaWrite::Skipped => {}
-            MetaWrite::Published(..) => self.compaction.published = compaction,
+            MetaWrite::Published { .. } => self.compaction.published = compaction,
             MetaWrite::NoSpace => self.free_space_for_meta(),
         }
         if has_advanced {
@@ -291,7 +313,11 @@ impl Log {
         let (_, file) = self.journaled.take_dirty()?;
         if self.snapshots.is_due(&self.producers) {
             self.take_snapshot();
-            self.snapshots.flushing = self.snapshots.pending.last().map(|(offset, _)| *offset);
+            self.snapshots.flushing = self
+                .snapshots
+                .pending
+                .last()
+                .map(|snapshot| snapshot.offset);
         }
         Some(SyncJob {
             checkpoint: Some(self.checkpoint_at_sync_point()),

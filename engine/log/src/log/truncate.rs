@@ -14,11 +14,20 @@ use highwater_runtime::{DiskErrorKind, FileBackend};
 use highwater_types::Offset;
 
 use super::Log;
+use super::pending_removals::Restorable;
 use super::sync_progress::SyncPoint;
 use crate::error::LogError;
 use crate::local_log::{NO_TIMESTAMPS, TruncationPoint};
 use crate::producer_state::ProducerState;
 use crate::segment::FIRST_BATCH_AT;
+
+/// What becomes of the truncated bytes in the segment that holds the new log end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tail {
+    Remove,
+    /// They stay in the file, because readers may have mapped them.
+    Keep,
+}
 
 impl Log {
     /// Truncates the log to the last batch boundary at or before `end`, or to `end` itself if
@@ -36,7 +45,7 @@ impl Log {
     /// # Errors
     /// After `Full` nothing changed. After any other error the log is offline: reopen it.
     pub fn truncate_to(&mut self, end: Offset, now_ms: i64) -> Result<Offset, LogError> {
-        self.truncate(end, now_ms, true)
+        self.truncate(end, now_ms, Tail::Remove)
     }
 
     /// Like [`Log::truncate_to`], but shortens no file, for records that readers may have mapped,
@@ -46,15 +55,10 @@ impl Log {
     /// # Errors
     /// As [`Log::truncate_to`].
     pub fn truncate_keeping_files(&mut self, end: Offset, now_ms: i64) -> Result<Offset, LogError> {
-        self.truncate(end, now_ms, false)
+        self.truncate(end, now_ms, Tail::Keep)
     }
 
-    fn truncate(
-        &mut self,
-        end: Offset,
-        now_ms: i64,
-        may_shorten: bool,
-    ) -> Result<Offset, LogError> {
+    fn truncate(&mut self, end: Offset, now_ms: i64, tail: Tail) -> Result<Offset, LogError> {
         self.ensure_writable("truncate")?;
         if end < self.compaction.state.end() {
             // Records were removed in favour of those that are lost now.
@@ -66,18 +70,13 @@ impl Log {
             return Ok(self.end());
         }
         self.compaction.invalidate_passes();
-        let done = self.truncate_below_end(end, now_ms, may_shorten);
+        let done = self.truncate_below_end(end, now_ms, tail);
         self.offline_unless_full(done)?;
         self.check();
         Ok(self.end())
     }
 
-    fn truncate_below_end(
-        &mut self,
-        end: Offset,
-        now_ms: i64,
-        may_shorten: bool,
-    ) -> Result<(), LogError> {
+    fn truncate_below_end(&mut self, end: Offset, now_ms: i64, tail: Tail) -> Result<(), LogError> {
         // Do all reads before changing anything. An empty producer state stays empty, which avoids
         // a scan of the whole log.
         let producers = if self.producers.is_empty() {
@@ -106,12 +105,12 @@ impl Log {
             let follows_unsynced_truncation = !self.may_roll()
                 && point.at + 1 == self.local.segments.len()
                 && point.position > FIRST_BATCH_AT;
-            match self.truncate_at(point, now_ms, may_shorten) {
+            match self.truncate_at(point, now_ms, tail) {
                 // Records that no checkpoint covers may be truncated in place, which needs no
                 // space.
                 Err(LogError::Disk(error))
                     if error.kind == DiskErrorKind::Full
-                        && may_shorten
+                        && tail == Tail::Remove
                         && self.is_unsynced_after(point) =>
                 {
                     self.local.truncate_in_place(point)?;
@@ -144,7 +143,7 @@ impl Log {
         &mut self,
         point: TruncationPoint,
         now_ms: i64,
-        may_shorten: bool,
+        tail: Tail,
     ) -> Result<(), LogError> {
         let TruncationPoint {
             at,
@@ -200,9 +199,12 @@ impl Log {
         if let Some(last_kept) = last_kept {
             if last_kept == at {
                 let file = self.local.end_segment(at, position, timestamps)?;
-                let len = if may_shorten { position } else { file.len() };
+                let len = match tail {
+                    Tail::Remove => position,
+                    Tail::Keep => file.len(),
+                };
                 self.removals
-                    .add_tail(self.local.segments[at].no, len, true);
+                    .add_tail(self.local.segments[at].no, len, Restorable::Records);
                 file.seal()?;
             }
             sync_point = Some(SyncPoint {
