@@ -8,8 +8,9 @@
 //!  Failed: appends are rejected, synced records stay readable; reopening recovers from disk
 //! ```
 //!
-//! Each operation is implemented in its own file under `log/`. What is durable and what is not is
-//! tracked by `SyncProgress`, `Journaled`, `MetaFile`, `DirtyFiles` and `PendingRemovals`.
+//! Each operation is implemented in its own file under `log/`. `LocalLog` holds the segments. What
+//! is durable is tracked by `SyncProgress`, `Journaled`, `MetaFile`, `DirtyFiles` and
+//! `PendingRemovals`.
 
 mod append;
 mod clean;
@@ -49,7 +50,7 @@ mod truncate;
 
 use highwater_record::CrcSeed;
 use highwater_runtime::DiskError;
-use highwater_types::{EpochEnd, LeaderEpoch, Offset, TopicId, TopicPartition};
+use highwater_types::{EpochEnd, LeaderEpoch, Offset, TopicId, TopicPartition, strict_checks};
 
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
@@ -79,8 +80,28 @@ use sync_progress::SyncProgress;
 
 /// The log of one partition. Kafka: `UnifiedLog`.
 ///
-/// The log start offset and `synced` never exceed the log end offset. Cores share the log through a
-/// lock; no method waits for the device.
+/// Cores share the log through a lock; no method waits for the device.
+///
+/// | Task | Start with |
+/// |---|---|
+/// | Create, open, close | [`Log::create`], [`Log::open`], [`Log::close`], [`Log::checkpoint`] |
+/// | Append as the leader | [`Log::become_leader`], [`Log::append`], [`Log::roll`] |
+/// | Append as a follower | [`Log::append_replicated`], [`Log::follow_start`], [`Log::install_producers`] |
+/// | Truncate | [`Log::end_offset_for`], [`Log::truncate_to`], [`Log::reset_to`] |
+/// | Fsync | [`Log::begin_sync`], [`Log::begin_commit`], [`Log::begin_flush`] |
+/// | Read | [`Log::find`], [`Log::replica_read`], [`Log::aborted_transactions`], [`Log::offset_for_time`] |
+/// | Delete old records | [`Log::apply_retention`], [`Log::delete_before`] |
+/// | Compact | [`Log::plan_cleaning`], [`Log::swap_segment`], [`Log::finish_cleaning`] |
+/// | Compress | [`Log::begin_packing`], [`Log::swap_packed`] |
+/// | Repair | [`Log::replacement`], [`Log::replace`] |
+/// | Inspect the parts | [`Log::local`], [`Log::producers`], [`Log::epochs`] |
+///
+/// # Invariants
+/// - The log start offset and [`Log::synced`] never exceed the log end offset.
+/// - The sync point is in the active segment or an earlier one.
+/// - No producer snapshot is past the log end offset.
+/// - Journal entries exist only for the segment of the sync point or a later one, unless the log
+///   was just reset.
 pub struct Log {
     local: LocalLog,
     epochs: LeaderEpochCache,
@@ -94,6 +115,7 @@ pub struct Log {
     removals: PendingRemovals,
 }
 
+/// Identity, offsets and parts.
 impl Log {
     /// The topic name and partition index.
     #[must_use]
@@ -211,6 +233,26 @@ impl Log {
         let (synced, end) = (self.sync.point().offset, self.end());
         assert!(synced <= end, "synced {synced} is past log end {end}");
         self.journaled.check(self.sync.point());
+    }
+
+    /// Like [`Log::check`], after a change to the segments or snapshots. The further checks take
+    /// linear time, and an I/O error that takes the log offline may interrupt such a change.
+    #[track_caller]
+    fn check_structure(&self) {
+        self.check();
+        if !strict_checks::are_enabled() || self.failure().is_some() {
+            return;
+        }
+        self.local.segments.check_order();
+        self.snapshots.check(self.end());
+        let (synced, active) = (self.sync.point().segment, self.local.segments.active().no);
+        assert!(
+            synced <= active,
+            "the sync point is in segment {synced}, after the active segment {active}"
+        );
+        if let Some(state) = self.compaction.in_flight {
+            assert!(self.sync.has_job(), "no sync job is writing {state:?}");
+        }
     }
 }
 

@@ -26,6 +26,7 @@ pub struct Appended {
     pub rolled: bool,
 }
 
+/// Appending as the leader.
 impl Log {
     /// Appends `batch` as the leader of `epoch`, assigning offsets from the log end offset.
     ///

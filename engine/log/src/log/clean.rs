@@ -16,6 +16,7 @@ use crate::cleaner::{
 };
 use crate::producer_state::ProducerState;
 
+/// Log cleaner passes.
 impl Log {
     /// Returns the dirty ratio in parts per million if a pass is due, else `None`. A pass is due if
     /// the ratio exceeds `min.cleanable.dirty.ratio`, a dirty record exceeds

@@ -5,6 +5,7 @@ use highwater_types::LeaderEpoch;
 use super::Log;
 use crate::checkpoint::LogCheckpoint;
 
+/// Shutdown and checkpoints.
 impl Log {
     /// Prepares a clean shutdown. The caller then runs sync jobs until [`Log::begin_sync`] returns
     /// `None`. From then on [`Log::checkpoint`] is clean until the next append.

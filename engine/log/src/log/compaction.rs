@@ -15,6 +15,8 @@ use crate::partition_dir::Files;
 use crate::producer_state::ALL_FORGOTTEN;
 
 /// The compaction state of a log.
+///
+/// Only valid states are set, and `in_flight` is `None` unless a sync job is in progress.
 #[derive(Debug)]
 pub(super) struct Compaction {
     /// The state that the next sync job writes to `partition.meta`.
@@ -94,6 +96,7 @@ pub struct ResolveLimits {
     pub committed: Offset,
 }
 
+/// The compaction state.
 impl Log {
     /// What compaction has done to this log. `clean` counts only once it is durable.
     #[must_use]

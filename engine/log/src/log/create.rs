@@ -20,6 +20,7 @@ use crate::local_log::LocalLog;
 use crate::partition_dir::PartitionDir;
 use crate::producer_state::ProducerState;
 
+/// Creation.
 impl Log {
     /// Creates the directory and first segment of a new partition. Durable after the first sync
     /// job. The topic id is stored in the segment header, before any data.

@@ -9,6 +9,7 @@ use crate::epochs::LeaderEpochCache;
 use crate::error::LogError;
 use crate::producer_state::ProducerState;
 
+/// Following the leader's log start offset.
 impl Log {
     /// Discards all records, epochs and producer state, and resets the log to `start`. Used when
     /// the leader's log starts after this log's end. Kafka: `truncateFullyAndStartAt`.
@@ -29,7 +30,7 @@ impl Log {
         }
         self.clear_derived_state();
         self.clamp_compaction(Offset::ZERO);
-        self.check();
+        self.check_structure();
         Ok(())
     }
 
@@ -54,7 +55,7 @@ impl Log {
                 end,
             });
         }
-        self.check();
+        self.check_structure();
         Ok(self.local.start)
     }
 

@@ -10,6 +10,7 @@ use super::recover::Recovery;
 use crate::error::LogError;
 use crate::segment::Segment;
 
+/// Leftovers of truncation and recovery.
 impl Log {
     /// Whether a power loss could restore truncated records. The next sync job ends that.
     #[must_use]

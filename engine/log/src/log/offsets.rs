@@ -6,6 +6,7 @@ use super::Log;
 use crate::error::ReadError;
 use crate::local_log::{TimestampAndOffset, TimestampSearch};
 
+/// Lookups by timestamp.
 impl Log {
     /// Returns the offset, timestamp and epoch of the first record between the log start and
     /// `limit` whose timestamp is `>= timestamp`.

@@ -16,6 +16,7 @@ use crate::partition_dir::Files;
 use crate::report::RecoveryReport;
 use crate::segments::Segments;
 
+/// Startup.
 impl Log {
     /// Opens and recovers a log. Synced records are kept; unsynced batches are kept up to the first
     /// torn or corrupt one. Recovery's changes are not durable yet: run [`Log::begin_sync`] before
@@ -105,7 +106,7 @@ impl Log {
         if recovery.report.no_space {
             log.sync.mark_tail_unverified();
         }
-        log.check();
+        log.check_structure();
         let report = recovery.report;
         let marks = [
             ("log.tail-truncated", report.truncated_bytes > 0),

@@ -20,6 +20,7 @@ use crate::packed;
 use crate::packed::{Goal, PackedSegment, SegmentFile, SegmentPacker};
 use crate::segment::Segment;
 
+/// Packing.
 impl Log {
     /// Whether a sealed segment that ends at or below `committed` is due for packing.
     #[must_use]

@@ -7,6 +7,7 @@ use super::Log;
 use crate::producer_state;
 use crate::producer_state::Transactions;
 
+/// Copying the producer state between replicas.
 impl Log {
     /// Whether a power loss before the next sync job would lose producer state.
     #[must_use]

@@ -48,6 +48,7 @@ pub struct ReadSlice {
     pub position: Position,
 }
 
+/// Reading for consumers.
 impl Log {
     /// Like [`Log::find`], but also verifies the batches.
     ///

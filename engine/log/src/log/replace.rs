@@ -207,6 +207,7 @@ impl Drop for TempFile {
     }
 }
 
+/// Segment repair.
 impl Log {
     /// Starts a replacement file for the corrupt segment that the metadata describes as `expected`.
     ///
@@ -244,7 +245,7 @@ impl Log {
         let published = new.publish();
         let len = published.is_ok().then_some(expected.bytes.into());
         self.local.reload_segment(expected.no, len);
-        self.check();
+        self.check_structure();
         Ok(published?)
     }
 
@@ -266,7 +267,7 @@ impl Log {
             broken.map(|segment| (segment.len, segment.start, segment.end))
         {
             self.local.reload_segment(no, Some(len));
-            self.check();
+            self.check_structure();
             let len = self
                 .local
                 .segments

@@ -36,6 +36,7 @@ pub struct ReplicaAppended {
     pub batches: usize,
 }
 
+/// Replication.
 impl Log {
     /// Reads complete batches of one segment for a follower fetch: up to `max_bytes`, but at least
     /// one batch. `from` is a batch boundary or the log start offset. Followers read up to the log

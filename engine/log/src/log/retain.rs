@@ -22,6 +22,7 @@ pub struct RetentionOutcome {
     pub files: usize,
 }
 
+/// Retention.
 impl Log {
     /// Expires producers that were idle for longer than `producer.id.expiration.ms`, and returns
     /// their number. An expired producer may continue at any sequence number.
@@ -55,7 +56,7 @@ impl Log {
             }
         }
         outcome.files = self.remove_pending_deletes(now_ms);
-        self.check();
+        self.check_structure();
         outcome
     }
 
@@ -71,7 +72,7 @@ impl Log {
             {}
         }
         outcome.files = self.remove_pending_deletes(now_ms);
-        self.check();
+        self.check_structure();
         outcome
     }
 

@@ -6,6 +6,7 @@ use highwater_types::SegmentNo;
 use super::Log;
 use crate::error::AppendError;
 
+/// Segment rolling.
 impl Log {
     /// Rolls the active segment if `segment.ms` has elapsed by the clock. The new segment contains
     /// only its header. Returns whether it rolled.
@@ -62,7 +63,7 @@ impl Log {
         if self.local.segments[old].is_empty() {
             let empty = self.local.segments.remove(old);
             self.discard_segment(&empty);
-            self.check();
+            self.check_structure();
             return Ok(());
         }
         let segment = &mut self.local.segments[old];
@@ -75,7 +76,7 @@ impl Log {
         self.local.store_size(old);
         self.take_snapshot();
         self.producers.transactions.roll(self.end());
-        self.check();
+        self.check_structure();
         Ok(())
     }
 }

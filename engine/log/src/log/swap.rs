@@ -29,6 +29,7 @@ pub enum SwapReason {
     Repair,
 }
 
+/// Swapping in rewritten segments.
 impl Log {
     /// Creates the file that replaces the corrupt sealed segment `no` of a compacted log.
     ///
@@ -119,7 +120,7 @@ impl Log {
             self.compaction.invalidate_passes();
             self.merge_epochs(&new.epochs, no, offsets.start, offsets.end);
         }
-        self.check();
+        self.check_structure();
         Ok(())
     }
 }

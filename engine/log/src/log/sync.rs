@@ -136,6 +136,7 @@ impl SyncJob {
     }
 }
 
+/// Fsync and the journal.
 impl Log {
     /// Whether the log has changes that a sync job would make durable.
     #[must_use]
@@ -243,7 +244,7 @@ impl Log {
             self.snapshots
                 .remove_old(&self.local, &self.meta, &self.removals);
         }
-        self.check();
+        self.check_structure();
     }
 
     /// Lets commits of `journal` replace sync jobs. With `None`, the next sync job fsyncs what the
@@ -333,7 +334,7 @@ impl Log {
             self.snapshots
                 .remove_old(&self.local, &self.meta, &self.removals);
         }
-        self.check();
+        self.check_structure();
     }
 
     /// Whether the log failed while it had records in the journal. The page cache may have lost

@@ -68,6 +68,8 @@ impl Default for SyncPoint {
 ///                         v
 ///                      Outdated --finish_job--> Idle
 /// ```
+///
+/// At most one job is in progress, and a log with an unverified tail never has one.
 #[derive(Debug, Default)]
 pub(super) struct SyncProgress {
     point: SyncPoint,
@@ -134,6 +136,10 @@ impl SyncProgress {
     /// Whether a reset of the log waits for `partition.meta`.
     pub(super) fn has_pending_reset(&self) -> bool {
         self.before_reset.is_some()
+    }
+
+    pub(super) fn has_job(&self) -> bool {
+        self.job != Job::Idle
     }
 
     pub(super) fn may_begin_job(&self) -> bool {

@@ -10,6 +10,7 @@ use crate::error::ReadError;
 use crate::producer_state::{AbortIndex, AbortedTransaction};
 use crate::segments::Segments;
 
+/// Transactions.
 impl Log {
     /// Whether the log has a transaction marker that was appended since it was opened and is not
     /// durable yet.

@@ -29,6 +29,7 @@ enum Tail {
     Keep,
 }
 
+/// Truncation.
 impl Log {
     /// Truncates the log to the last batch boundary at or before `end`, or to `end` itself if
     /// corruption hides that boundary. Returns the new log end offset.
@@ -72,7 +73,7 @@ impl Log {
         self.compaction.invalidate_passes();
         let done = self.truncate_below_end(end, now_ms, tail);
         self.offline_unless_full(done)?;
-        self.check();
+        self.check_structure();
         Ok(self.end())
     }
 

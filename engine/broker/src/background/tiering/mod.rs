@@ -116,7 +116,7 @@ impl Tiers {
         (start == local_start || log.is_some_and(|log| !log.is_empty())).then_some(start)
     }
 
-    /// Like [`highwater_log::Log::epoch_at`], also for tiered records.
+    /// Like [`highwater_log::LeaderEpochCache::epoch_at`], also for tiered records.
     pub fn epoch_at(&self, partition: &Partition, offset: Offset) -> Option<LeaderEpoch> {
         let tier = self
             .tier(partition.key())
