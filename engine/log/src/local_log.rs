@@ -1,7 +1,7 @@
 //! The segment files of one log, with their indexes. Kafka: `LocalLog`.
 //!
 //! This layer finds batches by offset and by timestamp, and decides when a segment rolls or is
-//! packed. It knows nothing about leader epochs, producers or what is durable: see [`crate::Log`].
+//! packed. Leader epochs, producer state and durability belong to [`crate::Log`].
 
 mod active;
 mod caches;

@@ -192,7 +192,8 @@ impl Log {
         self.sync.point().offset
     }
 
-    /// Returns the end offset of the largest epoch `<= requested`. A follower truncates its log there.
+    /// Returns the end offset of the largest epoch `<= requested`. A follower truncates its log
+    /// there.
     ///
     /// If `requested` is older than all known epochs, returns `requested` with the start offset of
     /// the oldest one; once the log start has advanced, that is the offset just before it. Returns

@@ -92,7 +92,7 @@ impl StoredSize {
 }
 
 /// Measures the first batches of a segment without the log's lock. Pass it to
-/// [`crate::Log::finish_measuring`].
+/// [`crate::LocalLog::finish_measuring`].
 pub struct SizeScan {
     /// The segment, with the end offset of the scan.
     pub(crate) id: SegmentId,

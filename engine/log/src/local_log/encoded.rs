@@ -12,8 +12,9 @@ use crate::packed::{BlockRead, ReadFormat, Table};
 use crate::segment::Segment;
 
 impl LocalLog {
-    /// Finds the encoded blocks for a read of `offsets`, which are committed and start at or after the log
-    /// start offset. Returns `None` if the first offset is in no such block; use [`crate::Log::find`] then.
+    /// Finds the encoded blocks for a read of `offsets`, which are committed and start at or after
+    /// the log start offset. Returns `None` if the first offset is in no such block; use
+    /// [`crate::Log::find`] then.
     #[must_use]
     pub fn find_encoded(&self, offsets: Range<Offset>, limits: EncodedLimits) -> Option<BlockRead> {
         if self.failed.is_some() || !(self.start..self.end()).contains(&offsets.start) {
@@ -29,8 +30,8 @@ impl LocalLog {
         Some(read?.with_buffers(&self.config.packing.buffers))
     }
 
-    /// Where a read of frames at `from` should end, so that the next read gets compressed batches: the base
-    /// offset of the next encoded block, if that is within `limits`.
+    /// Where a read of frames at `from` should end, so that the next read gets compressed batches:
+    /// the base offset of the next encoded block, if that is within `limits`.
     #[must_use]
     pub fn next_encoded_offset(&self, from: Offset, limits: EncodedLimits) -> Option<Offset> {
         if self.failed.is_some() || !(self.start..self.end()).contains(&from) {

@@ -14,8 +14,8 @@ use crate::segment::Segment;
 use crate::segment_size::{SegmentSize, SizeScan, StoredSize};
 
 impl LocalLog {
-    /// Whether [`LocalLog::begin_measuring`] has work. `can_pack`: the packer works, and will find the packed
-    /// lengths.
+    /// Whether [`LocalLog::begin_measuring`] has work. `can_pack` is set if the packer is running,
+    /// and will find the packed lengths.
     #[must_use]
     pub fn has_segment_to_measure(&self, can_pack: bool) -> bool {
         self.segments_to_measure(can_pack).next().is_some()

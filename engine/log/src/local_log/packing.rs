@@ -16,7 +16,8 @@ const ROLL_DIVISOR: u64 = 8;
 /// After `segment.compression.delay.ms`, it already rolls at that size divided by this.
 const LATE_ROLL_DIVISOR: u64 = 4;
 
-/// The packer extends the partial file of the active segment once this many plain bytes are new. Each pass ends a block.
+/// The packer extends the partial file of the active segment once this many plain bytes are new.
+/// Each pass ends a block.
 const EXTEND_BYTES_MIN: Knob<u64> = Knob::new("log.pack.extend.bytes", 64 << 10);
 
 /// Which segments of a log are packed and when, by its settings and the way its batches arrived.
@@ -49,8 +50,8 @@ impl LocalLog {
 }
 
 impl<'a> PackingPolicy<'a> {
-    /// Whether this process has written a segment that ends at or below `end` and is due for packing, at
-    /// the latest after its fsync. While space is short, older segments count too.
+    /// Whether this process has written a segment that ends at or below `end` and is due for
+    /// packing, at the latest after its fsync. While space is short, older segments count too.
     #[must_use]
     pub fn has_backlog(self, end: Offset, now_ms: i64) -> bool {
         let counts_all = self.local.config.packing.is_space_short;
@@ -58,8 +59,8 @@ impl<'a> PackingPolicy<'a> {
             .any(|segment| segment.is_backlog || counts_all)
     }
 
-    /// The plain bytes of the active segment and of those that this process has written, as far as they
-    /// will be packed.
+    /// The plain bytes of the active segment and of those that this process has written, as far as
+    /// they will be packed.
     #[must_use]
     pub fn backlog_bytes(self) -> u64 {
         let backlog = self.local.segments.iter().filter(|segment| {

@@ -49,9 +49,9 @@ struct PlannedRead {
 }
 
 impl LocalLog {
-    /// Loads the bytes that [`crate::Log::find`] would read at `from` into the page cache, or for a packed
-    /// segment into the block cache. Returns `None` if they are already cached or there is nothing
-    /// to read.
+    /// Loads the bytes that [`crate::Log::find`] would read at `from` into the page cache, or for a
+    /// packed segment into the block cache. Returns `None` if they are already cached or there is
+    /// nothing to read.
     pub fn prefetch(&self, rt: &Runtime, from: Offset, max_bytes: usize) -> Option<Prefetch> {
         if from < self.start || from >= self.end() {
             return None;
@@ -85,8 +85,8 @@ impl LocalLog {
     }
 
     /// Reads the largest timestamps of the sealed segments that are not in memory, for
-    /// [`LocalLog::set_max_timestamps`]. Returns `None` if there are none. The future does not need the
-    /// log's lock.
+    /// [`LocalLog::set_max_timestamps`]. Returns `None` if there are none. The future does not need
+    /// the log's lock.
     pub fn load_max_timestamps(
         &self,
         rt: &Runtime,
@@ -136,8 +136,8 @@ impl LocalLog {
     }
 
     /// Like [`LocalLog::prefetch`], for [`crate::Log::offset_for_time`] with `timestamp`, or for
-    /// [`crate::Log::max_timestamp`] without. The first call may load only the segment's index; a second
-    /// one then loads the batches.
+    /// [`crate::Log::max_timestamp`] without. The first call may load only the segment's index; a
+    /// second one then loads the batches.
     pub fn prefetch_time(&self, rt: &Runtime, timestamp: Option<i64>) -> Option<Prefetch> {
         let live = self.segments.iter();
         let mut live = live.filter(|segment| segment.end > self.start && !segment.is_empty());

@@ -28,8 +28,9 @@ pub(crate) struct TimestampSearch<'a> {
 }
 
 impl LocalLog {
-    /// The end of the leading segments that are expired; 0 if there are none. `is_expired` gets the end
-    /// offset and the largest timestamp of a segment. One without timestamps ages from when it was sealed.
+    /// The end of the leading segments that are expired; 0 if there are none. `is_expired` gets the
+    /// end offset and the largest timestamp of a segment. One without timestamps ages from when it
+    /// was sealed.
     #[must_use]
     pub fn end_of_expired_segments(&self, is_expired: impl Fn(Offset, i64) -> bool) -> Offset {
         let is_old = |segment: &&Segment| {
@@ -150,8 +151,8 @@ impl<'a> TimestampSearch<'a> {
         Ok(None)
     }
 
-    /// The largest timestamp below `limit`, or -1 if there is none. `max_timestamp_of` returns it for a segment
-    /// that lies entirely between the log start and `limit`.
+    /// The largest timestamp below the limit, or -1 if there is none. `max_timestamp_of` returns it
+    /// for a segment that lies entirely between the log start and `limit`.
     fn newest(
         &self,
         max_timestamp_of: impl Fn(&Segment) -> Result<i64, ReadError>,

@@ -7,8 +7,7 @@ use highwater_types::{LeaderEpoch, Offset};
 
 use super::Log;
 use crate::error::AppendError;
-use crate::producer_state;
-use crate::producer_state::Verdict;
+use crate::producer_state::{self, Verdict};
 use crate::scan::fingerprint;
 
 /// The result of an append. Kafka: `LogAppendInfo`.

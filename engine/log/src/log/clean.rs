@@ -9,9 +9,8 @@ use highwater_types::{CompactionState, Offset, ProducerId, plant};
 
 use super::Log;
 use super::cleaner_plan::{CleanLimits, CleanerPlanner};
-use crate::cleaner;
 use crate::cleaner::{
-    CleanError, CleanerPass, CleanerStats, OffsetMapConfig, PassInput, ProducerWindow, Rules,
+    self, CleanError, CleanerPass, CleanerStats, OffsetMapConfig, PassInput, ProducerWindow, Rules,
     SegmentId, SegmentReader, SegmentWriter,
 };
 use crate::producer_state::ProducerState;

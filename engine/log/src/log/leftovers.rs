@@ -119,7 +119,8 @@ impl Log {
         self.removals.keeps_leftovers &= self.removals.has_leftovers();
     }
 
-    /// Keeps the segments that a reset has just discarded as `{no}.msg.discarded`, from the next sync job on.
+    /// Keeps the segments that a reset has just discarded as `{no}.msg.discarded`, from the next
+    /// sync job on.
     pub fn keep_discarded_segments(&mut self) {
         self.removals.keeps_leftovers = self.removals.has_leftovers();
     }

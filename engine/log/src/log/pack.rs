@@ -16,8 +16,7 @@ use super::Log;
 use super::replace::TempFile;
 use crate::cleaner::{CleanError, SegmentId};
 use crate::config::SegmentCompression;
-use crate::packed;
-use crate::packed::{Goal, PackedSegment, SegmentFile, SegmentPacker};
+use crate::packed::{self, Goal, PackedSegment, SegmentFile, SegmentPacker};
 use crate::segment::Segment;
 
 /// Packing.
@@ -28,8 +27,8 @@ impl Log {
         self.segment_to_pack(committed, now_ms).is_some()
     }
 
-    /// Starts packing a segment that is due, if any: the oldest of the backlog, or else the oldest. At
-    /// most one packing per log may be in progress.
+    /// Starts packing a segment that is due, if any: the oldest of the backlog, or else the oldest.
+    /// At most one packing per log may be in progress.
     ///
     /// # Errors
     /// [`CleanError::Read`].
@@ -57,9 +56,10 @@ impl Log {
         self.local.packing().segment_to_extend(committed).is_some()
     }
 
-    /// Starts a pass that adds the batches below `committed` to the partial file of the oldest segment that
-    /// lacks some. Unless it ends with [`Log::pause_packing`], that file is not extended any more. At most
-    /// one pass per log may be in progress, including those of [`Log::begin_packing`].
+    /// Starts a pass that adds the batches below `committed` to the partial file of the oldest
+    /// segment that lacks some. Unless it ends with [`Log::pause_packing`], that file is not
+    /// extended any more. At most one pass per log may be in progress, including those of
+    /// [`Log::begin_packing`].
     ///
     /// # Errors
     /// [`CleanError::Read`].

@@ -10,8 +10,7 @@ use super::compaction::Compaction;
 use super::snapshots::Snapshots;
 use crate::error::{LogError, ReadError};
 use crate::local_log::{LocalLog, Step};
-use crate::producer_state;
-use crate::producer_state::{AbortIndex, ProducerState, Transactions};
+use crate::producer_state::{self, AbortIndex, ProducerState, Transactions};
 use crate::scan::fingerprint;
 use crate::segment::Segment;
 

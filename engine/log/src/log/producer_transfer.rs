@@ -4,8 +4,7 @@
 use highwater_types::{Offset, ProducerId, ProducerPage};
 
 use super::Log;
-use crate::producer_state;
-use crate::producer_state::Transactions;
+use crate::producer_state::{self, Transactions};
 
 /// Copying the producer state between replicas.
 impl Log {

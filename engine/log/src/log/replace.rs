@@ -14,6 +14,7 @@ use highwater_types::{Offset, SealedSegment, SegmentNo, TopicId, TopicIdPartitio
 use super::Log;
 use crate::content::{Corruption, SegmentVerifier};
 use crate::epochs::EpochEntry;
+use crate::local_log::LocalLog;
 use crate::partition_dir::REPAIR_SUFFIX;
 use crate::segment::Segment;
 
@@ -252,41 +253,34 @@ impl Log {
     /// Records that the sealed segment `no` is fully verified. If it was not served because its
     /// header was unreadable, it is served from now on.
     pub fn segment_verified(&mut self, no: SegmentNo) {
-        let mut segments = self.local.segments.iter();
-        let is_packed = self
-            .local
+        let local = &self.local;
+        let file = local
             .dir
-            .open_segment_file(no, &self.local.config.packing.blocks)
-            .map(|file| file.packed_len().is_some());
+            .open_segment_file(no, &local.config.packing.blocks);
+        let is_packed = file.map(|file| file.packed_len().is_some());
         // After I/O errors during a swap or a repair, the format may have been mistaken.
-        let has_wrong_format = |segment: &Segment| is_packed == Ok(segment.packed.is_none());
-        let broken = segments.find(|segment| {
-            segment.no == no && (segment.broken.is_some() || has_wrong_format(segment))
-        });
-        if let Some((len, start, end)) =
-            broken.map(|segment| (segment.len, segment.start, segment.end))
+        let needs_reload = |segment: &&Segment| {
+            segment.broken.is_some() || is_packed == Ok(segment.packed.is_none())
+        };
+        if let Some(&Segment {
+            len, start, end, ..
+        }) = local.segments.find(no).filter(needs_reload)
         {
             self.local.reload_segment(no, Some(len));
             self.check_structure();
-            let len = self
-                .local
-                .segments
-                .find_sealed(no)
-                .map_or(len, |segment| segment.len);
+            let LocalLog {
+                dir,
+                segments,
+                config,
+                ..
+            } = &self.local;
+            let len = segments.find_sealed(no).map_or(len, |segment| segment.len);
             // The epoch cache was loaded without this segment.
-            let epochs = self
-                .local
-                .dir
-                .epochs_of(no, len, end, &self.local.config.packing.blocks);
+            let epochs = dir.epochs_of(no, len, end, &config.packing.blocks);
             self.merge_epochs(&epochs, no, start, end);
         }
         // Corruption that stopped packing or shortened the block table was only a bad read.
-        for segment in self
-            .local
-            .segments
-            .iter_mut()
-            .filter(|segment| segment.no == no)
-        {
+        if let Some(segment) = self.local.segments.find_mut(no) {
             segment.stays_plain = false;
             if segment.packed.is_some() {
                 let cache = segment.cache_mut();

@@ -8,8 +8,7 @@ use super::recover::Recovery;
 use crate::error::LogError;
 use crate::local_log::Step;
 use crate::partition_dir::Files;
-use crate::producer_state;
-use crate::producer_state::{ProducerState, Transactions};
+use crate::producer_state::{self, ProducerState, Transactions};
 
 impl Log {
     /// Loads the newest producer snapshot that matches the log. The replay continues from its

@@ -32,9 +32,9 @@ impl Log {
             .expire(mono_ms, self.local.config.producer_expiry_ms)
     }
 
-    /// Deletes the segments that end at or below `before` or the log start offset, but no records at or
-    /// above `limit`, the high watermark. Rolls the active segment if it is among them. The new log
-    /// start offset is durable after the next sync job. Kafka: `deleteOldSegments`.
+    /// Deletes the segments that end at or below `before` or the log start offset, but no records
+    /// at or above `limit`, the high watermark. Rolls the active segment if it is among them. The
+    /// new log start offset is durable after the next sync job. Kafka: `deleteOldSegments`.
     pub fn apply_retention(
         &mut self,
         before: Offset,

@@ -1,8 +1,8 @@
 //! Producer state snapshots, which let recovery avoid replaying the whole log.
 //!
-//! A snapshot is taken at a segment roll, at a clean shutdown, and in a sync job or flush once enough
-//! bytes were appended since the last one. A failed snapshot write is not an error; it only lengthens the
-//! replay.
+//! A snapshot is taken at a segment roll, at a clean shutdown, and in a sync job or flush once
+//! enough bytes were appended since the last one. A failed snapshot write is not an error; it only
+//! lengthens the replay.
 
 use std::sync::Arc;
 
@@ -15,8 +15,7 @@ use super::meta_file::MetaFile;
 use super::pending_removals::PendingRemovals;
 use crate::local_log::LocalLog;
 use crate::partition_dir::PartitionDir;
-use crate::producer_state;
-use crate::producer_state::ProducerState;
+use crate::producer_state::{self, ProducerState};
 
 /// A sync job takes a snapshot after this many appended bytes, which bounds the replay.
 const EVERY_BYTES: Knob<u64> = Knob::new("log.producer.snapshot.bytes", 4 << 20);
