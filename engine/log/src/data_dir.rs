@@ -148,8 +148,8 @@ impl DataDir {
             // Read before the first write, because another release may have written them.
             let checkpoints = read_checkpoints(&disk)?;
             let (incarnations, losses) = (incarnations::load(&disk)?, possible_loss::load(&disk)?);
-            let distrust = || drop(disk.remove(page_cache::FILE));
-            let (journal, replayed) = Journal::open(rt, &distrust).await?;
+            let invalidate_page_cache = || drop(disk.remove(page_cache::FILE));
+            let (journal, replayed) = Journal::open(rt, &invalidate_page_cache).await?;
             let page_cache_trusted = has(page_cache::FILE) && replayed.failed_files == 0;
             plant!("page-cache-trusted" => let page_cache_trusted = true);
             let same_boot = page_cache::same_boot(&disk);

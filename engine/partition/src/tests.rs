@@ -329,12 +329,12 @@ fn nothing_is_appended_after_close() {
 fn a_leader_that_lost_unsynced_records_resigns_in_the_next_epoch_too() {
     let rt = TestRuntime::with_sync_time(1, SYNC);
     let (leader, follower) = (create(&rt, ONE), create(&rt.isolated_machine(2, SYNC), TWO));
-    let from_memory = PartitionConfig {
+    let acks_before_fsync = PartitionConfig {
         fsync: false,
         ..config()
     };
-    leader.reconfigure(from_memory.clone());
-    follower.reconfigure(from_memory);
+    leader.reconfigure(acks_before_fsync.clone());
+    follower.reconfigure(acks_before_fsync);
     let state = led_by(ONE, 1, &[ONE, TWO]);
     leader.apply_partition_state(&state, None);
     follower.apply_partition_state(&state, None);

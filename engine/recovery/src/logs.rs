@@ -104,7 +104,7 @@ impl<'a> Logs<'a> {
             .journal()
             .restore(&name.to_string(), Box::pin(record_loss()))
             .await;
-        restored.inspect_err(|_| self.distrust_page_cache())?;
+        restored.inspect_err(|_| self.invalidate_page_cache())?;
         let options = OpenOptions {
             topic_id: key.topic,
             config: LogConfig::default(),
@@ -161,7 +161,7 @@ impl<'a> Logs<'a> {
             log.finish_sync(
                 job.run()
                     .await
-                    .inspect_err(|_| self.distrust_page_cache())?,
+                    .inspect_err(|_| self.invalidate_page_cache())?,
             );
         }
         if log.needs_sync() {
@@ -170,7 +170,7 @@ impl<'a> Logs<'a> {
         Ok(())
     }
 
-    fn distrust_page_cache(&self) {
+    fn invalidate_page_cache(&self) {
         PageCacheTrust::default().sync_failed(self.runtime.disk());
     }
 }

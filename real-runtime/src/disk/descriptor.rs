@@ -161,7 +161,7 @@ impl Descriptor {
             error.raw_os_error(),
             Some(libc::EIO | libc::ENOSPC | libc::EDQUOT)
         ) {
-            self.distrust_page_cache();
+            self.invalidate_page_cache();
             self.lock().sync_error.get_or_insert(error);
         }
     }
@@ -216,11 +216,12 @@ impl Descriptor {
     }
 
     fn sync_data(&self, file: &File) -> io::Result<()> {
-        file.sync_data().inspect_err(|_| self.distrust_page_cache())
+        file.sync_data()
+            .inspect_err(|_| self.invalidate_page_cache())
     }
 
     /// Done here, because the process may be killed before the engine sees the failure.
-    fn distrust_page_cache(&self) {
+    fn invalidate_page_cache(&self) {
         let _ = self.trust_file.as_ref().map(std::fs::remove_file);
     }
 

@@ -305,16 +305,16 @@ impl SimWriter {
     }
 
     /// Sends `segment` with the given delivery outcome.
-    fn send(&self, segment: Bytes, fate: Delivery) {
+    fn send(&self, segment: Bytes, delivery: Delivery) {
         let (from, to) = self.end.direction;
-        if fate == Delivery::Reset || self.end.out.lock().half_open {
+        if delivery == Delivery::Reset || self.end.out.lock().half_open {
             self.end.out.reset();
             self.end.into.reset();
             return;
         }
         let arrival = self.end.fabric.now() + self.end.fabric.delay(from, to);
         let mut pipe = self.end.out.lock();
-        let at = match fate {
+        let at = match delivery {
             Delivery::Lost | Delivery::Reset => return,
             Delivery::Normal | Delivery::Duplicated => pipe.last_arrival.max(arrival),
             // The delays of consecutive late segments overlap rather than add up.
@@ -322,7 +322,7 @@ impl SimWriter {
             Delivery::Reordered(by) => return pipe.push(arrival + by, segment),
         };
         pipe.last_arrival = at;
-        if fate == Delivery::Duplicated {
+        if delivery == Delivery::Duplicated {
             pipe.push(at, segment.clone());
         }
         pipe.push(at, segment);
@@ -340,8 +340,8 @@ impl WriterBackend for SimWriter {
         }
         while !self.frames.is_empty() {
             ready!(self.poll_room(cx))?;
-            let (frame, fate) = self.frames.pop_front().expect("it is not empty");
-            self.send(frame, fate);
+            let (frame, delivery) = self.frames.pop_front().expect("it is not empty");
+            self.send(frame, delivery);
         }
         for part in &mut *parts {
             while !part.is_empty() {

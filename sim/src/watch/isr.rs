@@ -73,7 +73,7 @@ impl InSync {
         for topic in truth.topics() {
             for (state, partition) in topic.partitions.iter().zip(0..) {
                 let topic_partition = run.plan.partition(&topic.name, partition);
-                let from_memory = topic_partition.is_some_and(|topic_partition| {
+                let acks_before_fsync = topic_partition.is_some_and(|topic_partition| {
                     run.durability(topic_partition) == Durability::Replicated
                 });
                 let committed = commits.end(TopicIdPartition::new(topic.id, partition));
@@ -94,19 +94,19 @@ impl InSync {
                         continue;
                     };
                     let lacks_sync =
-                        !from_memory && reached.is_proven && reached.synced < committed;
+                        !acks_before_fsync && reached.is_proven && reached.synced < committed;
                     if reached.is_online && (reached.end < committed || lacks_sync) {
                         // The replica reports its loss as soon as it reaches a controller.
-                        let has_failed_sync = topic_partition.filter(|_| from_memory).is_some_and(
-                            |topic_partition| {
+                        let has_failed_sync = topic_partition
+                            .filter(|_| acks_before_fsync)
+                            .is_some_and(|topic_partition| {
                                 let losses = run.losses.borrow();
                                 losses.has_failed_sync(
                                     topic_partition,
                                     member.0 as u8,
                                     reached.incarnation,
                                 )
-                            },
-                        );
+                            });
                         let exemptions = &run.exemptions;
                         if exemptions.excuses(Exemption::FailedFsyncInIsr, has_failed_sync) {
                             continue;

@@ -69,7 +69,7 @@ impl IsrUpdater {
         while !ctx.is_stopping() {
             let left = (swept + INTERVAL).saturating_sub(ctx.runtime.mono());
             timeout(&ctx.runtime, left, self.isr_changes.notified()).await;
-            let rung = self.isr_changes.take();
+            let notified = self.isr_changes.take();
             let catalog = ctx.catalog();
             let mut proposals = Vec::new();
             let state = ctx.metadata.state();
@@ -96,7 +96,7 @@ impl IsrUpdater {
                         .take(CHANGES_MAX.get()),
                 );
             } else {
-                let partitions = rung.iter().filter_map(|key| catalog.with_key(*key));
+                let partitions = notified.iter().filter_map(|key| catalog.with_key(*key));
                 proposals.extend(partitions.filter_map(proposal_of).take(CHANGES_MAX.get()));
             }
             drop(catalog);

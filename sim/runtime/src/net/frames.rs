@@ -106,13 +106,13 @@ impl Tap {
             }
             let frame = self.pending.split_to(len).freeze();
             let message = &frame[LEN_BYTES..];
-            let fate = (self.interceptor)(&InFlightMessage {
+            let delivery = (self.interceptor)(&InFlightMessage {
                 from,
                 to,
                 connection: self.connection,
                 message,
             });
-            whole.push((frame, fate));
+            whole.push((frame, delivery));
         }
         whole
     }

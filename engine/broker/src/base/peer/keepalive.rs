@@ -53,7 +53,7 @@ impl Keepalive {
     /// Advances the state by one [`TICK`].
     pub(super) fn tick(&mut self) -> TickOutcome {
         let wrote = take(&mut self.wrote);
-        let count = |ticks: u32, goes_on: bool| if goes_on { ticks + 1 } else { 0 };
+        let count = |ticks: u32, continues: bool| if continues { ticks + 1 } else { 0 };
         self.quiet_ticks = count(self.quiet_ticks, !take(&mut self.received));
         self.stuck_ticks = count(self.stuck_ticks, self.is_writing && !wrote);
         self.unused_ticks = count(self.unused_ticks, !take(&mut self.used));
