@@ -20,7 +20,8 @@ pub struct LogCheckpoint {
     pub clean: bool,
     /// The segment in which the synced part ends.
     pub segment: SegmentNo,
-    /// The byte position in `segment` at which the synced part ends; a batch boundary.
+    /// The byte position in `segment` at which the synced part ends: a batch boundary, or 0 if not
+    /// even the header is synced.
     pub position: u64,
     /// The offset at which the synced part ends.
     pub synced: Offset,

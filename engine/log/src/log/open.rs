@@ -140,6 +140,7 @@ impl Log {
     fn restore_log_start(&mut self, recovery: &mut Recovery) {
         let first = self.local.segments[0].start;
         if self.local.start < first {
+            // A lost tail that `recover` has reported becomes the second range.
             recovery.report.missing_end =
                 recovery.report.missing.replace((self.local.start, first));
             self.meta.on_head_loss(self.local.start, first);
@@ -149,10 +150,10 @@ impl Log {
         if !recovery.report.clean {
             // The previous run may have ended before the rename of `partition.meta` was durable.
             // Only the checkpoint's log start offset is known to be durable.
-            let proven = recovery
+            let durable_start = recovery
                 .checkpoint
                 .map_or(Offset::ZERO, |point| point.log_start);
-            self.meta.limit_durable_start(proven);
+            self.meta.limit_durable_start(durable_start);
         }
         self.meta
             .mark_dirty_if(self.local.start != self.meta.durable_start());

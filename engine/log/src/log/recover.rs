@@ -1,11 +1,15 @@
 //! Crash recovery: verifies batches from the recovery point up to the first corruption.
+//!
+//! Here "the replay" is the pass over the batches that rebuilds leader epochs and producer state
+//! (`replay.rs`). The journal was replayed before the log is opened. A checkpoint with `position` 0
+//! says that nothing in its segment was fsynced, not even the header.
 
 use highwater_record::{BatchHead, Corrupt, CorruptReason};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
 use super::Log;
 use super::pending_removals::Restorable;
-use super::recovery_point::{RecoveryPoint, is_lost, truncation_since};
+use super::recovery_point::{RecoveryPoint, is_unsynced_segment_lost, truncation_since};
 use super::rewrite::{Rewriter, rewrite_header};
 use super::sync_progress::SyncPoint;
 use crate::checkpoint::LogCheckpoint;
@@ -34,7 +38,7 @@ pub(super) struct Recovery {
     pub(super) snapshots_synced: Offset,
     /// The index of the first segment after a truncation that happened since the checkpoint, if
     /// any.
-    pub(super) truncated_at: Option<usize>,
+    pub(super) first_after_truncation: Option<usize>,
 }
 
 /// The part of a segment before its first torn or corrupt batch.
@@ -63,7 +67,7 @@ impl Recovery {
             epochs_from,
             producers_from,
             snapshots_synced,
-            truncated_at: None,
+            first_after_truncation: None,
         }
     }
 
@@ -194,7 +198,10 @@ impl Log {
         // files are removed first (see `free_space_for_meta`), but then the first segment
         // was synced.
         let never_synced = match recovery.checkpoint {
-            Some(point) => is_lost(&self.local, &point, 0) || (point.position == 0 && !files.meta),
+            Some(point) => {
+                is_unsynced_segment_lost(&self.local, &point, 0)
+                    || (point.position == 0 && !files.meta)
+            }
             None => !files.meta,
         };
         let follows_loss =
@@ -220,14 +227,14 @@ impl Log {
             self.dirty.mark_new_dir();
             return Ok(());
         }
-        recovery.truncated_at = recovery
+        recovery.first_after_truncation = recovery
             .checkpoint
             .and_then(|point| truncation_since(&self.local, &point));
-        if let Some(at) = recovery.truncated_at {
+        if let Some(at) = recovery.first_after_truncation {
             if self.trim_truncated_tail(at) {
                 recovery.clamp_checkpoint(self.local.segments[at].start);
             } else {
-                recovery.truncated_at = None;
+                recovery.first_after_truncation = None;
                 self.drop_segments_from(at, recovery)?;
             }
         }
@@ -235,14 +242,14 @@ impl Log {
         // Nothing was synced in this segment. It may follow a truncation that only an earlier run
         // knew about.
         let may_follow_truncation =
-            recovery.truncated_at.is_none() && !point.durable && point.at > 0;
-        if may_follow_truncation && !self.trim_truncated_tail(point.at) {
-            self.drop_segments_from(point.at, recovery)?;
+            recovery.first_after_truncation.is_none() && !point.durable && point.segment_index > 0;
+        if may_follow_truncation && !self.trim_truncated_tail(point.segment_index) {
+            self.drop_segments_from(point.segment_index, recovery)?;
             point = RecoveryPoint::find(&self.local, recovery);
         }
         let point = self.scan(point, recovery)?;
         self.sync.start_at(SyncPoint {
-            segment: self.local.segments[point.at].no,
+            segment: self.local.segments[point.segment_index].no,
             position: if point.durable { point.position } else { 0 },
             offset: point.offset,
             max_timestamp: point.max_timestamp,
@@ -253,8 +260,8 @@ impl Log {
                 .and_then(|checkpoint| checkpoint.epoch_newest),
         });
         // Directory entries are durable only up to the last segment with synced data.
-        let synced_in = recovery.checkpoint.filter(|point| point.position > 0);
-        match synced_in {
+        let synced_checkpoint = recovery.checkpoint.filter(|point| point.position > 0);
+        match synced_checkpoint {
             None => self.dirty.mark_new_dir(),
             Some(synced) if synced.segment < self.local.segments.active().no => {
                 self.dirty.mark_dir()
@@ -263,7 +270,7 @@ impl Log {
         }
         recovery.epochs_from = Some(point.offset);
         let end = self.end();
-        let lost = synced_in
+        let lost = synced_checkpoint
             .map(|point| point.synced)
             .filter(|synced| end < *synced && self.local.start < *synced);
         recovery.report.missing = lost.map(|synced| (end, synced));
@@ -317,16 +324,16 @@ impl Log {
         mut point: RecoveryPoint,
         recovery: &mut Recovery,
     ) -> Result<RecoveryPoint, LogError> {
-        let synced_in = recovery.checkpoint.filter(|point| point.position > 0);
+        let synced_checkpoint = recovery.checkpoint.filter(|point| point.position > 0);
         let mut offset = point.offset;
-        let mut at = point.at;
+        let mut at = point.segment_index;
         let mut active = ActiveState::empty(offset);
         active.max_timestamp = point.max_timestamp;
         active.first_timestamp = point.first_timestamp;
         let mut position = point.position;
         loop {
             let next = self.local.segments.get(at + 1).map(|next| next.start);
-            if !recovery.page_cache_trusted && (at > point.at || !point.durable) {
+            if !recovery.page_cache_trusted && (at > point.segment_index || !point.durable) {
                 // The header may not be durable either.
                 let file = self.local.segments[at].file()?;
                 recovery.report.no_space |= !rewrite_header(&file)?;
@@ -355,7 +362,7 @@ impl Log {
             // An earlier recovery found synced records missing, and continued the log after the
             // gap.
             let follows_loss = |next: &Segment| {
-                let synced = synced_in.filter(|point| point.segment < next.no);
+                let synced = synced_checkpoint.filter(|point| point.segment < next.no);
                 next.start > offset && synced.is_some_and(|point| point.synced == next.start)
             };
             let is_contiguous = |next: &Segment| {

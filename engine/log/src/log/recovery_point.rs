@@ -10,8 +10,7 @@ use crate::segment::{FIRST_BATCH_AT, Segment};
 /// The point at which the recovery scan starts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RecoveryPoint {
-    /// The index of the segment.
-    pub(super) at: usize,
+    pub(super) segment_index: usize,
     pub(super) position: u64,
     pub(super) offset: Offset,
     pub(super) max_timestamp: i64,
@@ -24,14 +23,14 @@ impl RecoveryPoint {
     /// The point after which a crash may have left torn batches.
     pub(super) fn find(local: &LocalLog, recovery: &Recovery) -> Self {
         let point = Self::checkpointed(local, recovery);
-        // A rewritten segment is durable, and so is everything before it. The checkpoint's position
-        // may be one in the file that it replaced.
+        // A segment that was replaced by a new generation is durable, and so is everything before it.
+        // The checkpoint's position may be one in the file that it replaced.
         match local
             .segments
             .iter()
             .rposition(|segment| segment.generation > 0)
         {
-            Some(at) if at >= point.at => {
+            Some(at) if at >= point.segment_index => {
                 Self::start_of(local, (at + 1).min(local.segments.len() - 1))
             }
             _ => point,
@@ -41,7 +40,7 @@ impl RecoveryPoint {
     /// The recovery point just after the header of segment `at`.
     pub(super) fn start_of(local: &LocalLog, at: usize) -> Self {
         Self {
-            at,
+            segment_index: at,
             position: FIRST_BATCH_AT,
             offset: local.segments[at].start,
             max_timestamp: -1,
@@ -52,7 +51,7 @@ impl RecoveryPoint {
 
     fn checkpointed(local: &LocalLog, recovery: &Recovery) -> Self {
         let start_of = |at| Self::start_of(local, at);
-        if let Some(at) = recovery.truncated_at {
+        if let Some(at) = recovery.first_after_truncation {
             return start_of(at);
         }
         let Some(checkpoint) = recovery.checkpoint else {
@@ -70,7 +69,7 @@ impl RecoveryPoint {
             // The checkpoint's segment was lost with synced records: scan the last remaining one.
             return start_of(local.segments.len() - 1);
         };
-        if at > 0 && is_lost(local, &checkpoint, at) {
+        if at > 0 && is_unsynced_segment_lost(local, &checkpoint, at) {
             return start_of(at - 1);
         }
         let has_position = segment.no == checkpoint.segment
@@ -80,7 +79,7 @@ impl RecoveryPoint {
             return start_of(at);
         }
         Self {
-            at,
+            segment_index: at,
             position: checkpoint.position,
             offset: checkpoint.synced,
             max_timestamp: checkpoint.max_timestamp,
@@ -92,7 +91,11 @@ impl RecoveryPoint {
 
 /// Whether the checkpoint's segment is missing, nothing was synced in it, and records are
 /// missing before segment `at`.
-pub(super) fn is_lost(local: &LocalLog, checkpoint: &LogCheckpoint, at: usize) -> bool {
+pub(super) fn is_unsynced_segment_lost(
+    local: &LocalLog,
+    checkpoint: &LogCheckpoint,
+    at: usize,
+) -> bool {
     let known = checkpoint.synced.max(local.start);
     let next = local.segments.get(at);
     checkpoint.position == 0
