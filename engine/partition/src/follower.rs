@@ -110,7 +110,7 @@ impl Partition {
                 start,
                 restart_epoch,
             } => state.restart_log(start, restart_epoch),
-            // Wait for a metadata result, or for the leader's disk to recover.
+            // Wait for a metadata update, or for the leader's disk to recover.
             FetchResult::NotLeader | FetchResult::Unavailable => {}
         }
     }

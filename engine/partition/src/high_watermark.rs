@@ -27,12 +27,14 @@ impl ReplicaState {
         };
         let own = self.local_offsets();
         plant!("min-isr-ignored" => let min = 1);
-        let committed = leader_state.committed(own, fsync, min, (self.config.lag_max, now));
+        let committed =
+            leader_state.compute_high_watermark(own, fsync, min, (self.config.lag_max, now));
         plant!("leader-commits-alone" => let committed = Some(own.counted(fsync)));
         // Transaction markers wait for fsyncs whatever the durability.
         let markers = &mut self.delayed_produces.markers;
         if !markers.is_empty()
-            && let Some(synced) = leader_state.committed(own, true, min, (self.config.lag_max, now))
+            && let Some(synced) =
+                leader_state.compute_high_watermark(own, true, min, (self.config.lag_max, now))
         {
             markers.complete_through(synced, &Ok(()));
         }

@@ -76,6 +76,7 @@ impl Partition {
                     return None;
                 }
                 *send_at = now + RESIGN_PAUSE;
+                // An empty ISR is a resignation of a leader whose log may lack records.
                 (*partition_epoch, Vec::new())
             }
             Role::Idle | Role::Following(_) => return None,

@@ -90,7 +90,7 @@ impl Partition {
                 restart_epoch,
             });
         }
-        if let Some(mismatch) = state.check_position(position) {
+        if let Some(mismatch) = state.detect_divergence(position) {
             return Some(mismatch);
         }
         if let Some(page) = state.read_producers(position) {
@@ -137,7 +137,8 @@ impl Partition {
 
 impl ReplicaState {
     /// Returns the response for a follower at `position` that is out of range or has diverged.
-    fn check_position(&self, position: &ReplicaPosition) -> Option<FetchResult> {
+    /// It replaces Kafka's OffsetsForLeaderEpoch, as the diverging epoch of a fetch does (KIP-595).
+    fn detect_divergence(&self, position: &ReplicaPosition) -> Option<FetchResult> {
         let (start, end) = (self.log.start(), self.log.end());
         if position.end < start {
             return Some(FetchResult::OutOfRange { start, end });

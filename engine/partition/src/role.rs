@@ -210,7 +210,7 @@ impl ReplicaState {
     /// Kafka: `makeLeader`.
     fn become_leader(&mut self, metadata: &PartitionState) {
         let (epoch, end) = (metadata.leader_epoch, self.log.end());
-        // Recording the epoch changes both of these.
+        // Read first, because recording the epoch changes both of these.
         let is_unclean = self.follows_unclean_election();
         let is_copying = end < self.log.compaction().end();
         if !self.record_epoch(metadata, is_unclean) {
@@ -317,8 +317,8 @@ impl ReplicaState {
     fn resign_if_unfit(&mut self, metadata: &PartitionState, election: Election, now: Duration) {
         if self.lifecycle.is_offline() {
             // The disk is still offline: another replica must lead, or this one in a newer epoch.
-            let is_last = metadata.in_sync.len() == 1 && metadata.eligible.is_empty();
-            let send_at = if is_last {
+            let is_last_member = metadata.in_sync.len() == 1 && metadata.eligible.is_empty();
+            let send_at = if is_last_member {
                 Duration::MAX
             } else if election == Election::AfterResignation {
                 now + RESIGN_AGAIN_PAUSE
@@ -384,7 +384,8 @@ impl ReplicaState {
 
     /// Resigns leadership, unless this is the only replica. Other replicas may have records that
     /// this disk lost, and the leader must not write different records at those offsets. From
-    /// `send_at` on, [`Partition::next_isr_change`] asks the controller to elect another leader.
+    /// `send_at` on, [`Partition::next_isr_change`] asks the controller to elect another leader;
+    /// with `Duration::MAX` it does not ask.
     pub(crate) fn resign(&mut self, send_at: Duration) {
         if let Role::Leading(leader_state) = &self.role
             && !leader_state.is_sole_replica()

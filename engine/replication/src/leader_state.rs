@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::{BrokerId, Knob, Offset};
+use highwater_types::{BrokerId, IsrChange, Knob, Offset};
 
 use crate::degraded_replicas::DegradedReplicas;
 
@@ -74,9 +74,8 @@ struct Follower {
     offsets: ReplicaOffsets,
     /// The time of the last fetch.
     last_fetch_at: Duration,
-    /// An earlier time and the leader's log end offset at that time. Kept until the follower
-    /// reaches that offset.
-    milestone: (Duration, Offset),
+    /// Kept until the follower reaches its offset. Kafka: `lastFetchLeaderLogEndOffset`.
+    catch_up_target: LeaderLogEnd,
     /// The latest time at which the leader had only records that the follower now has. Kafka:
     /// `lastCaughtUpTimeMs`.
     caught_up_at: Duration,
@@ -85,6 +84,13 @@ struct Follower {
     /// this offset, because the replicas being removed may hold the only durable copies of older
     /// records.
     joins_at: Option<Offset>,
+}
+
+/// The leader's log end offset at an earlier time.
+#[derive(Clone, Copy, Debug)]
+struct LeaderLogEnd {
+    offset: Offset,
+    at: Duration,
 }
 
 impl Follower {
@@ -121,14 +127,14 @@ impl LeaderState {
     #[must_use]
     pub fn new(
         (me, incarnation): (BrokerId, u64),
-        shape: IsrState,
+        isr_state: IsrState,
         log_end: Offset,
         now: Duration,
     ) -> Self {
-        let leadership = Self {
+        let state = Self {
             me,
             incarnation,
-            isr_state: shape,
+            isr_state,
             epoch_start_offset: log_end,
             leader_since: now,
             followers: BTreeMap::new(),
@@ -137,8 +143,8 @@ impl LeaderState {
             pending_isr: None,
             retry_at: None,
         };
-        leadership.check();
-        leadership
+        state.check();
+        state
     }
 
     /// Whether the partition has no other replica.
@@ -167,12 +173,12 @@ impl LeaderState {
     #[must_use]
     pub fn is_under_min_isr(&self, min_in_sync: usize) -> bool {
         let IsrState {
-            original_replica_count: replica_count_before_move,
+            original_replica_count,
             in_sync,
             eligible,
             ..
         } = &self.isr_state;
-        !eligible.is_empty() || in_sync.len() < min_in_sync.min(*replica_count_before_move)
+        !eligible.is_empty() || in_sync.len() < min_in_sync.min(*original_replica_count)
     }
 
     /// Records the offsets from a follower's fetch and updates its caught-up time. `log_end` is the
@@ -192,25 +198,29 @@ impl LeaderState {
         }
         let before = self.followers.get(&broker).copied();
         let before = before.filter(|before| before.incarnation == incarnation);
-        let has = reached.counted(self.by_sync);
-        let (caught_up_at, milestone) = match before {
-            _ if has >= log_end => (now, (now, log_end)),
+        let counted = reached.counted(self.by_sync);
+        let current_end = LeaderLogEnd {
+            offset: log_end,
+            at: now,
+        };
+        let (caught_up_at, catch_up_target) = match before {
+            _ if counted >= log_end => (now, current_end),
             // The follower is keeping up, however much was appended meanwhile. The leader's log end
-            // at the previous fetch would be a poor milestone, because a sync takes longer than the
+            // at the previous fetch would be a poor target, because a sync takes longer than the
             // interval between fetches.
-            Some(before) if has >= before.milestone.1 => {
-                let caught_up_at = before.milestone.0.max(before.caught_up_at);
-                (caught_up_at, (now, log_end))
+            Some(before) if counted >= before.catch_up_target.offset => {
+                let caught_up_at = before.catch_up_target.at.max(before.caught_up_at);
+                (caught_up_at, current_end)
             }
-            Some(before) => (before.caught_up_at, before.milestone),
-            None if self.isr_state.in_sync.contains(&broker) => (self.leader_since, (now, log_end)),
-            None => (Duration::ZERO, (now, log_end)),
+            Some(before) => (before.caught_up_at, before.catch_up_target),
+            None if self.isr_state.in_sync.contains(&broker) => (self.leader_since, current_end),
+            None => (Duration::ZERO, current_end),
         };
         let follower = Follower {
             incarnation,
             offsets: reached,
             last_fetch_at: now,
-            milestone,
+            catch_up_target,
             caught_up_at,
             joins_at: before.and_then(|before| before.joins_at),
         };
@@ -246,8 +256,9 @@ impl LeaderState {
     ///
     /// The result is the smallest end offset in the maximal ISR. A caught-up follower that is about
     /// to join also counts; under load it would otherwise never reach the high watermark (KIP-966).
+    /// Kafka: `maybeIncrementLeaderHW`.
     #[must_use]
-    pub fn committed(
+    pub fn compute_high_watermark(
         &self,
         own: ReplicaOffsets,
         by_sync: bool,
@@ -335,12 +346,16 @@ impl LeaderState {
             let reached = follower.offsets.counted(by_sync);
             // On an idle partition a follower sends no fetch positions, but is still caught up.
             if reached >= own.end {
-                (follower.caught_up_at, follower.milestone) = (now, (now, own.end));
+                follower.caught_up_at = now;
+                follower.catch_up_target = LeaderLogEnd {
+                    offset: own.end,
+                    at: now,
+                };
             }
             let is_complete = reached >= high_watermark && reached >= self.epoch_start_offset;
             // A new leader's high watermark may still be too low.
-            let old = high_watermark.max(self.epoch_start_offset);
-            let joins_at = follower.joins_at.or(is_complete.then_some(old));
+            let committed_bound = high_watermark.max(self.epoch_start_offset);
+            let joins_at = follower.joins_at.or(is_complete.then_some(committed_bound));
             follower.joins_at = joins_at.filter(|_| !self.isr_state.in_sync.contains(broker));
         }
         if self.pending_isr.is_some() {
@@ -419,11 +434,11 @@ impl LeaderState {
             return false;
         };
         let reached = follower.offsets.counted(self.by_sync);
-        let has_deleted = follower.offsets.start >= own.start;
+        let has_log_start = follower.offsets.start >= own.start;
         let has_committed = reached >= high_watermark && reached >= self.epoch_start_offset;
         let is_reassigning = self.isr_state.replicas.len() > self.isr_state.original_replica_count;
         let is_durable = |at| follower.offsets.synced >= at;
-        has_deleted
+        has_log_start
             && has_committed
             && (!is_reassigning || follower.joins_at.is_some_and(is_durable))
     }
@@ -444,11 +459,11 @@ impl LeaderState {
     }
 
     /// Applies an ISR state from the metadata, unless its partition epoch is not newer.
-    pub fn update_isr_state(&mut self, shape: IsrState) {
-        if shape.epoch <= self.isr_state.epoch {
+    pub fn update_isr_state(&mut self, isr_state: IsrState) {
+        if isr_state.epoch <= self.isr_state.epoch {
             return;
         }
-        self.isr_state = shape;
+        self.isr_state = isr_state;
         self.pending_isr = None;
         self.retry_at = None;
         let replicas = &self.isr_state.replicas;
@@ -467,9 +482,8 @@ impl LeaderState {
         let incarnation = |broker: &BrokerId| match self.followers.get(broker) {
             _ if *broker == self.me => self.incarnation,
             Some(follower) => follower.incarnation,
-            // An ISR member that has not fetched in this epoch: 0 means the incarnation that the
-            // controller has registered.
-            None => 0,
+            // Only an ISR member is proposed without having fetched in this epoch.
+            None => IsrChange::ALREADY_IN_ISR,
         };
         brokers
             .iter()

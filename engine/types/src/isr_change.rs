@@ -2,7 +2,7 @@
 
 use crate::{BrokerId, LeaderEpoch, TopicId};
 
-/// An AlterIsr request for one partition.
+/// An AlterIsr request for one partition. Kafka: AlterPartition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrChange {
     /// The topic.
@@ -13,13 +13,16 @@ pub struct IsrChange {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the change is based on.
     pub partition_epoch: u32,
-    /// The proposed ISR, each member with the incarnation in which it caught up, or 0 if it was
-    /// already in the ISR. A leader resigns by omitting itself. An empty list also means that its
-    /// disk may have lost records that other replicas have.
+    /// The proposed ISR, each member with the incarnation in which it caught up, or
+    /// [`IsrChange::ALREADY_IN_ISR`]. A leader resigns by omitting itself. An empty list also means
+    /// that its disk may have lost records that other replicas have.
     pub in_sync: Vec<(BrokerId, u64)>,
 }
 
 impl IsrChange {
+    /// Stands for the incarnation of a member that is already in the ISR.
+    pub const ALREADY_IN_ISR: u64 = 0;
+
     /// Whether the sender, `leader`, resigns with this change.
     pub fn resigns(&self, leader: BrokerId) -> bool {
         self.in_sync.iter().all(|(broker, _)| *broker != leader)

@@ -74,7 +74,7 @@ impl IsrUpdater {
             let mut proposals = Vec::new();
             let state = ctx.metadata.state();
             // The controller rejects the whole change if it includes a fenced or leaving broker.
-            let stays = |id| {
+            let may_join = |id| {
                 let broker = state.broker(id);
                 broker.is_some_and(|broker| !broker.leaving && !broker.fenced)
             };
@@ -83,7 +83,7 @@ impl IsrUpdater {
                 degraded.extend(ctx.budget.followers_without_room(partition.key()));
                 degraded.sort();
                 degraded.dedup();
-                let change = partition.next_isr_change(&degraded, stays)?;
+                let change = partition.next_isr_change(&degraded, may_join)?;
                 Some((Arc::clone(partition), change))
             };
             let is_sweep = ctx.runtime.mono() >= swept + INTERVAL;
@@ -204,38 +204,40 @@ impl IsrUpdater {
     /// be opened, and all of a topic for which the disk `is_full`.
     fn unwritable_resignations(&self, is_full: &dyn Fn(&TopicEntry) -> bool) -> Vec<IsrChange> {
         let (state, me) = (self.ctx.metadata.state(), self.ctx.metadata.broker());
-        let is_there =
+        let is_other_unfenced =
             |id: &BrokerId| *id != me && state.broker(*id).is_some_and(|broker| !broker.fenced);
         let catalog = self.ctx.catalog();
-        let lacks_any =
+        let has_offline_replica =
             |entry: &&Arc<TopicEntry>| entry.partitions.iter().any(HostedPartition::is_offline);
         // A partition that resigned on its own may have lost records with its disk.
-        let is_complete = |hosted: &HostedPartition| {
-            let here = hosted.online();
-            here.is_some_and(|partition| {
+        let has_complete_log = |hosted: &HostedPartition| {
+            let replica = hosted.online();
+            replica.is_some_and(|partition| {
                 partition.is_leader() && partition.status() == Status::Online
             })
         };
         let mut changes = Vec::new();
         for entry in catalog
             .topics()
-            .filter(|entry| is_full(entry) || lacks_any(entry))
+            .filter(|entry| is_full(entry) || has_offline_replica(entry))
         {
             let known = state.topic_by_id(entry.id);
             let known = known.iter().flat_map(|topic| &topic.partitions);
             for ((hosted, known), partition) in entry.partitions.iter().zip(known).zip(0..) {
-                let is_useless = hosted.is_offline();
-                let mut eligible = known.eligible.iter().filter(|_| is_useless);
-                let has_successor = known.in_sync.iter().any(is_there) || eligible.any(is_there);
+                let is_offline = hosted.is_offline();
+                let mut eligible = known.eligible.iter().filter(|_| is_offline);
+                let has_successor =
+                    known.in_sync.iter().any(is_other_unfenced) || eligible.any(is_other_unfenced);
                 let others = known.in_sync.iter().filter(|id| **id != me);
-                if known.leader == Some(me) && (is_full(entry) || is_useless) && has_successor {
+                if known.leader == Some(me) && (is_full(entry) || is_offline) && has_successor {
                     changes.push(IsrChange {
                         topic: entry.id,
                         partition,
                         leader_epoch: known.leader_epoch,
                         partition_epoch: known.partition_epoch,
-                        in_sync: if is_complete(hosted) {
-                            others.map(|id| (*id, 0)).collect()
+                        // An empty ISR tells the controller that this log may lack records.
+                        in_sync: if has_complete_log(hosted) {
+                            others.map(|id| (*id, IsrChange::ALREADY_IN_ISR)).collect()
                         } else {
                             Vec::new()
                         },
@@ -261,14 +263,18 @@ impl IsrUpdater {
         else {
             return false;
         };
-        let same = IsrChange {
+        let no_op = IsrChange {
             topic: key.topic,
             partition: key.partition,
             leader_epoch: known.leader_epoch,
             partition_epoch: known.partition_epoch,
-            in_sync: known.in_sync.iter().map(|id| (*id, 0)).collect(),
+            in_sync: known
+                .in_sync
+                .iter()
+                .map(|id| (*id, IsrChange::ALREADY_IN_ISR))
+                .collect(),
         };
-        let responses = self.send_alter_isr(vec![same]).await;
+        let responses = self.send_alter_isr(vec![no_op]).await;
         responses.is_some_and(|responses| responses == [Ok(())])
     }
 
@@ -292,13 +298,15 @@ impl IsrUpdater {
             runtime.observe(|| Observation::AlterIsr(change, step));
         }
         let responses = responses?;
-        let agreed = changes.iter().zip(&responses);
+        let results = changes.iter().zip(&responses);
         // `Fenced`: the leadership has already ended, but that response was lost.
-        let is_over = |response| matches!(response, &Ok(()) | &Err(AlterIsrErrorCode::Fenced));
+        let has_leadership_ended =
+            |response| matches!(response, &Ok(()) | &Err(AlterIsrErrorCode::Fenced));
         let me = self.ctx.metadata.broker();
-        let agreed = agreed.filter(|(change, response)| change.resigns(me) && is_over(response));
+        let resignations = results
+            .filter(|(change, response)| change.resigns(me) && has_leadership_ended(response));
         self.leadership
-            .record_resignations(agreed.map(|(change, _)| change));
+            .record_resignations(resignations.map(|(change, _)| change));
         Some(responses)
     }
 

@@ -206,8 +206,8 @@ impl Metadata {
         state.broker_status(broker, inner.responsive())
     }
 
-    /// Sets whether a broker is fenced and whether it is shutting down, and updates leaders and
-    /// ISRs accordingly.
+    /// Fences or unfences a broker, or starts its controlled shutdown. The same commit elects leaders
+    /// and shrinks ISRs accordingly. Kafka: `handleBrokerFenced`, `handleBrokerUnfenced`.
     ///
     /// # Errors
     /// [`CommitError`].

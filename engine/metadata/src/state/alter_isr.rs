@@ -5,8 +5,8 @@ use highwater_types::{BrokerId, IsrChange, TopicIdPartition};
 use thiserror::Error;
 
 use super::{
-    BrokerStatus, ElectionConfig, ElectionContext, MetadataRecord, MetadataState, NO_INCARNATION,
-    PartitionState, StatusOf, Unverified,
+    BrokerStatus, ElectionConfig, ElectionContext, MetadataRecord, MetadataState, PartitionState,
+    StatusOf, Unverified,
 };
 
 /// Why the controller rejected an ISR change (KIP-903).
@@ -100,7 +100,7 @@ impl MetadataState {
                 .broker(member)
                 .is_some_and(|broker| broker.incarnation == incarnation);
             let is_eligible = if state.in_sync.contains(&member) {
-                is_current || incarnation == NO_INCARNATION
+                is_current || incarnation == IsrChange::ALREADY_IN_ISR
             } else {
                 is_current && status(member).is_active()
             };

@@ -16,9 +16,11 @@ use super::{
 pub struct Registration {
     /// The broker, with the initial values of `fenced` and `leaving`.
     pub broker: BrokerState,
-    /// Whether the unsynced records of the previous incarnation have survived.
+    /// Whether the unsynced records of the previous incarnation have survived. Unlike Kafka's clean
+    /// shutdown, this also holds after a process kill, which preserves the page cache.
     pub clean: bool,
-    /// Whether the logs were recovered without knowing where they should end, as after a crash.
+    /// Whether it is unknown where the logs should end, as after any crash. The broker's replicas
+    /// then become [`Unverified`].
     pub is_unverified: bool,
     /// The incarnations recorded in the data directory, which should include the last registered
     /// one. Empty if unknown.

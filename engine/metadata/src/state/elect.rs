@@ -5,13 +5,17 @@
 //! first of these sets that has a live replica:
 //!
 //! 1. The ISR. The leader commits nothing without its members.
-//! 2. The ELR. Nothing was committed since its members left the ISR: a leader commits nothing while
-//!    the ELR is not empty, whatever `min.insync.replicas` it sees.
+//! 2. The eligible leader replicas (ELR). Nothing was committed since they left the ISR: a leader
+//!    commits nothing while the ELR is not empty, whatever `min.insync.replicas` it sees.
 //! 3. The other replicas, the last known leader first. This is an unclean election. It may lose
 //!    committed records, and requires `unclean.leader.election.enable` or an operator's request.
 //!
 //! The first two have all committed records, so they are safe under any order of events. A member
 //! that may have lost records in a crash counts as fenced until it is verified (see `unverified`).
+//!
+//! [`PartitionState::unclean_election`] chooses among the other replicas. Before it, the same setting
+//! lets `accept_longest_log` elect an unverified member, and `give_up_missing_directory` stop waiting
+//! for a lost data directory. An operator's request is handled in `elect_leaders`.
 
 use std::borrow::Cow;
 

@@ -43,7 +43,7 @@ message! {
         /// The broker has lost no data since its previous run: it shut down cleanly, or only the
         /// process crashed.
         pub clean: bool,
-        /// The logs were recovered without knowing where they should end, as after a crash.
+        /// It is unknown where the logs should end, as after any crash. They are not open yet.
         pub is_unverified: bool,
         /// The earlier incarnations recorded in the data directory. If the last registered incarnation
         /// is not among them, the directory is an old copy. Empty if unknown.

@@ -35,7 +35,7 @@ fn leading(in_sync: &[BrokerId], log_end: u64) -> LeaderState {
 
 fn committed(leadership: &LeaderState, own: ReplicaOffsets, min: usize, now: u64) -> Option<u64> {
     leadership
-        .committed(own, true, min, (LAG, at(now)))
+        .compute_high_watermark(own, true, min, (LAG, at(now)))
         .map(|offset| offset.0)
 }
 
@@ -52,7 +52,7 @@ fn only_what_every_in_sync_replica_has_synced_is_committed() {
     assert_eq!(committed(&leadership, own, 1, 2), None, "3 has not fetched");
     leadership.update_follower(THREE, 33, offsets(5, 4), Offset(9), at(2));
     assert_eq!(committed(&leadership, own, 1, 2), Some(4));
-    let in_memory = leadership.committed(own, false, 1, (LAG, at(2)));
+    let in_memory = leadership.compute_high_watermark(own, false, 1, (LAG, at(2)));
     assert_eq!(in_memory, Some(Offset(5)));
 }
 

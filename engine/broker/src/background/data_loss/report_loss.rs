@@ -69,11 +69,11 @@ impl LossReporter {
             self.publisher.retry_offline_partitions().await;
         }
         let catalog = ctx.catalog();
-        let fronts = catalog.partitions().filter(|partition| {
+        let incomplete = catalog.partitions().filter(|partition| {
             partition.data_loss().has_lost_head
                 || (partition.data_loss().lacks_producers && self.may_leave_isr(&partition.key()))
         });
-        let lost: BTreeSet<TopicIdPartition> = fronts
+        let lost: BTreeSet<TopicIdPartition> = incomplete
             .map(|partition| partition.key())
             .chain(ctx.data_dir.possible_losses())
             .collect();
@@ -95,15 +95,19 @@ impl LossReporter {
         }
         let catalog = ctx.catalog();
         let is_missing = |partition: &&TopicIdPartition| catalog.with_key(**partition).is_none();
-        let unread = report.unreadable.iter().filter(is_missing);
-        let (unread, last): (Vec<TopicIdPartition>, Vec<_>) = unread
+        let unreadable = report.unreadable.iter().filter(is_missing);
+        let (replaceable, last_members): (Vec<TopicIdPartition>, Vec<_>) = unreadable
             .copied()
             .partition(|partition| ctx.has_other_eligible_replica(partition));
-        for partition in last {
+        for partition in last_members {
             self.log_unreadable_last_member(partition);
         }
-        let count = unread.len();
-        if count > 0 && self.report_until_committed(&ReportUnreadable(unread)).await {
+        let count = replaceable.len();
+        if count > 0
+            && self
+                .report_until_committed(&ReportUnreadable(replaceable))
+                .await
+        {
             ctx.runtime.mark("replica.unreadable");
             error!(
                 ctx.runtime,

@@ -3,7 +3,8 @@
 //!
 //! After a crash, startup cannot distinguish a torn write from fsynced records that the disk lost.
 //! If such a replica became the leader, the others would truncate the records that it lacks. So the
-//! controller elects it only after comparing its log with others.
+//! controller elects it only after comparing its log with others. Despite the name, this is not an
+//! unclean election, and does not depend on `unclean.leader.election.enable`.
 //!
 //! Source: KIP-966, "unclean recovery".
 

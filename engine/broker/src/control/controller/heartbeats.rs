@@ -91,8 +91,8 @@ impl Controller {
     }
 
     /// Handles [`Heartbeat`], and commits a change if the broker's fenced or leaving state
-    /// changes. The response reports whether the lease is renewed and whether the broker may shut
-    /// down.
+    /// changes. A broker is unfenced here, once it has applied its registration or its fencing. The
+    /// response reports whether the lease is renewed and whether the broker may shut down.
     pub(super) async fn handle_heartbeat(
         self: &Arc<Self>,
         heartbeat: Heartbeat,
@@ -152,9 +152,10 @@ impl Controller {
             return Err(PeerRejection::NotController(None));
         }
         // A broker that has not applied the loss of a leadership still acts as that leader.
-        let is_stale = (ctx.metadata).is_deposed_after(heartbeat.node, heartbeat.published);
+        let has_unapplied_leader_change =
+            (ctx.metadata).is_deposed_after(heartbeat.node, heartbeat.published);
         Ok(HeartbeatAck {
-            fenced: fenced || stall_action != DiskStallAction::None || is_stale,
+            fenced: fenced || stall_action != DiskStallAction::None || has_unapplied_leader_change,
             may_leave: heartbeat.leaving && !ctx.metadata.has_movable_leaders(heartbeat.node),
         })
     }

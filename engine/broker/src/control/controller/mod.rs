@@ -1,16 +1,19 @@
 //! The controller: tracks broker heartbeats, fences unresponsive brokers, and handles the requests
 //! that change the metadata.
 //!
-//! The failover of a broker's partitions, step by step:
+//! The failover of a broker's partitions, step by step (paths omit `engine/` and `src/`):
 //!
-//! 1. The broker's heartbeats (`membership/registration.rs`, `heartbeats.rs`) stop. After one
-//!    session timeout its lease (`replicas/leadership/lease.rs`) and its session (`sessions.rs`)
-//!    expire.
-//! 2. The controller fences the broker (`fencing.rs`). The same commit shrinks the ISRs and elects
-//!    the new leaders, as the metadata crate decides.
-//! 3. Each broker's metadata publisher (`publisher/topics.rs`) applies the commit: its replicas
-//!    become leaders or followers.
-//! 4. The followers fetch from the new leaders (`replicas/replication/fetcher.rs`).
+//! 1. The broker's heartbeats (`heartbeats.rs`) stop. After one session timeout its lease
+//!    (`broker/replicas/leadership/lease.rs`) and its session (`sessions.rs`) expire.
+//! 2. The controller fences the broker (`fencing.rs`), at once if its port is closed. The same
+//!    command shrinks the ISRs and elects the new leaders (`metadata/state/elect.rs`).
+//! 3. The quorum commits the command's records (`metadata/state_machine.rs`).
+//! 4. Each broker's metadata publisher (`broker/control/publisher/topics.rs`) applies the commit:
+//!    its replicas become leaders or followers (`partition/role.rs`).
+//! 5. The followers fetch from the new leaders (`broker/replicas/replication/fetcher.rs`), and
+//!    truncate where their logs have diverged (`partition/truncation.rs`).
+//! 6. The broker returns, is unfenced (`heartbeats.rs`) and follows, too. Once it has caught up, the
+//!    leader expands the ISR (`partition/isr.rs`, `metadata/state/alter_isr.rs`).
 
 mod fencing;
 mod heartbeats;

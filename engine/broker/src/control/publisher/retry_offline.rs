@@ -51,7 +51,7 @@ impl MetadataPublisher {
             }
             ctx.change_catalog(|catalog| catalog.put(updated));
         }
-        self.fetchers.start();
+        self.fetchers.add_partitions();
         // Followers may have reported their positions before the partition was open.
         self.follower_sessions.reapply_positions(|_| true);
         ctx.frontends

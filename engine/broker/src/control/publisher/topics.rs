@@ -73,7 +73,7 @@ impl MetadataPublisher {
         plant!("recreated-topic-keeps-log" => let deleted = self.reuse_old_logs(&live));
         self.delete_topics(deleted).await;
         self.apply_topics(live).await;
-        self.fetchers.start();
+        self.fetchers.add_partitions();
         self.follower_sessions
             .reapply_positions(|topic| delta.has_new_brokers || delta.topics.contains(&topic));
         ctx.frontends

@@ -3,9 +3,9 @@
 //!
 //! The broker has registered by now (`control/membership/registration.rs`). For each replica it
 //!
-//! 1. replays the entries that the journal still holds,
-//! 2. opens the log, which after a crash scans the bytes beyond the checkpoint and truncates a torn
-//!    tail,
+//! 1. retries the journal entries that the replay in `DataDir::open` could not write,
+//! 2. opens the log, which after a crash scans the bytes beyond the recovery point and truncates a
+//!    torn tail,
 //! 3. records any lost records, which `background/data_loss/` reports to the controller, and
 //! 4. makes the replica a leader or a follower.
 //!

@@ -5,8 +5,10 @@
 //!  changed positions --Fetch--> leader --response--> partitions append --> positions change
 //!                     Progress (offsets fsynced while a Fetch is in flight)
 //! ```
+//! A *position* is one partition's entry in a fetch request: its fetch offset, last fetched epoch and
+//! fsynced offset.
 //!
-//! After a change of leader, the metadata publisher calls [`ReplicaFetchers::start`]. The fetcher of
+//! After a change of leader, the metadata publisher calls [`ReplicaFetchers::add_partitions`]. The fetcher of
 //! the old leader forgets the partition, and that of the new leader reports its position. If the
 //! logs have diverged, the response makes the partition truncate its log (KIP-101).
 
@@ -137,8 +139,9 @@ impl ReplicaFetchers {
     }
 
     /// Starts a fetcher for each leader that has none yet, and subscribes the fetcher's
-    /// [`ReadySet`] to the partitions that follow that leader.
-    pub(crate) fn start(self: &Arc<Self>) {
+    /// [`ReadySet`] to the partitions that follow that leader. Call it after every change of roles.
+    /// Kafka: `addFetcherForPartitions`.
+    pub(crate) fn add_partitions(self: &Arc<Self>) {
         if self.ctx.is_single_node() {
             return;
         }

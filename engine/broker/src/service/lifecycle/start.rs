@@ -1,4 +1,20 @@
 //! Broker startup: opens the data directory, the metadata and the logs, in that order.
+//!
+//! Crash recovery, step by step (paths omit `engine/` and `src/`):
+//!
+//! 1. [`DataDir::open`] finds no clean-shutdown marker, and replays the journal into the segment
+//!    files (`journal/recovery.rs`).
+//! 2. The broker opens the metadata log and registers, fenced
+//!    (`broker/control/membership/registration.rs`). That ends its old leader epochs. With
+//!    `min.insync.replicas` above 1, its replicas may not lead until they are verified
+//!    (`metadata/state/unverified.rs`).
+//! 3. It opens each log (`broker/replicas/logs/open.rs`), which is scanned from its recovery point
+//!    and truncated at a torn write (`log/log/recover.rs`).
+//! 4. It reports lost records and log end offsets to the controller (`broker/background/data_loss/`).
+//! 5. Only then does it send heartbeats, and the controller unfences it. Its replicas fetch from
+//!    their leaders and rejoin the ISRs.
+//!
+//! A single node registers unfenced, and skips the last two steps.
 
 use std::sync::Arc;
 
@@ -94,7 +110,7 @@ impl Startup {
             crate::service::dispatch::set_handlers(broker, frontends, self.handlers);
             // Requests that other brokers forward may apply metadata changes. Holding this guard makes
             // them wait until the existing topics are open.
-            let mut turn = ctx.metadata.changes().await;
+            let mut changes = ctx.metadata.changes().await;
             ctx.metadata
                 .set_earlier_incarnations(ctx.data_dir.incarnations());
             self.dispatcher.open(broker);
@@ -114,7 +130,7 @@ impl Startup {
             on_registered();
             broker.publisher.publish_level().await;
             // `open_topics` opens the current state, which already contains these commits.
-            while turn.next_commit().is_some() {}
+            while changes.next_commit().is_some() {}
             // They may also have changed the broker's settings.
             broker.publisher.publish_initial_settings();
             let began = ctx.runtime.mono();
@@ -128,11 +144,13 @@ impl Startup {
             broker.logs.log_stray_dirs();
             ctx.frontends
                 .notify(|frontend| frontend.leadership_changed());
-            drop(turn);
+            drop(changes);
             ClockMonitor::start(ctx, &broker.client).await;
             broker.loss_reporter.report_data_loss(report).await;
             let unclean_recovery = UncleanRecovery::new(ctx, &broker.client, &broker.leadership);
             unclean_recovery.report_log_ends().await;
+            // Heartbeats start only now: the controller must know of all losses before it unfences
+            // this broker.
             if !ctx.is_single_node() {
                 spawn_cluster_tasks(broker, unclean_recovery);
             }
@@ -164,12 +182,12 @@ fn spawn_cluster_tasks(broker: &Broker, unclean_recovery: UncleanRecovery) {
     runtime.spawn("repair", Arc::clone(&broker.repairer).run());
     runtime.spawn("voter", Arc::clone(&broker.membership).run_promotion());
     runtime.spawn("unclean-recovery", unclean_recovery.run());
-    broker.fetchers.start();
+    broker.fetchers.add_partitions();
 }
 
 impl Broker {
-    /// Opens the data directory of `runtime` and its metadata. [`Startup::run`] then joins the
-    /// cluster and recovers the logs.
+    /// Opens the data directory of `runtime`, replays its journal and opens its metadata.
+    /// [`Startup::run`] then joins the cluster and recovers the logs.
     ///
     /// # Errors
     /// [`StartError`]; the operator must act.
@@ -190,7 +208,7 @@ impl Broker {
                 supported,
                 ignored: vec![LOCK_FILE.to_owned()],
             };
-            check_recovery_files(&runtime).await?;
+            check_cluster_recovery_files(&runtime).await?;
             let data_dir = DataDir::open(&runtime, options).await?;
             report.is_new = data_dir.is_new();
             report.was_clean = data_dir.was_clean();
@@ -201,7 +219,7 @@ impl Broker {
                      logs have lost records at their end"
                 );
             }
-            log_replay(&runtime, &data_dir);
+            log_journal_replay(&runtime, &data_dir);
             let kv = open_kv(&runtime, &mut report);
             let budget = highwater_metadata::settings::Layers::of_statics(&config.settings)
                 .memory_settings()
@@ -235,8 +253,9 @@ impl Broker {
     }
 }
 
-/// Rejects a partly recovered data directory, and removes the input of a finished recovery.
-async fn check_recovery_files(runtime: &Runtime) -> Result<(), StartError> {
+/// Rejects a data directory on which `highwater cluster recover` has not finished, and removes the
+/// input of a finished one. This has no part in crash recovery.
+async fn check_cluster_recovery_files(runtime: &Runtime) -> Result<(), StartError> {
     let disk = runtime.disk();
     let entries = disk.list("")?;
     let has = |name| entries.iter().any(|entry| entry.name == name);
@@ -253,7 +272,7 @@ async fn check_recovery_files(runtime: &Runtime) -> Result<(), StartError> {
     Ok(())
 }
 
-fn log_replay(runtime: &Runtime, data_dir: &DataDir) {
+fn log_journal_replay(runtime: &Runtime, data_dir: &DataDir) {
     let ReplayReport { files, bytes, .. } = data_dir.replayed();
     if files > 0 {
         runtime.mark("journal.replayed");
@@ -314,11 +333,11 @@ async fn open_metadata(
         Some(peers) => Arc::new(QuorumTransport(Arc::clone(peers))),
         None => Arc::new(NoTransport),
     };
-    let (statics, on) = (config.settings.clone(), runtime.clone());
+    let statics = config.settings.clone();
     let (metadata, recovery) =
-        Metadata::open_with_transport(on, statics, options, transport).await?;
-    if let Some(cut) = recovery.truncation {
-        let (path, at, bytes) = (cut.path, cut.at, cut.bytes);
+        Metadata::open_with_transport(runtime.clone(), statics, options, transport).await?;
+    if let Some(truncation) = recovery.truncation {
+        let (path, at, bytes) = (truncation.path, truncation.at, truncation.bytes);
         warn!(
             runtime,
             "{path}: truncated a torn write of {bytes} bytes at byte {at}; no acknowledged change \
