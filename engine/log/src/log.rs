@@ -88,7 +88,7 @@ use sync_progress::SyncProgress;
 /// | Append as the leader | [`Log::become_leader`], [`Log::append`], [`Log::roll`] |
 /// | Append as a follower | [`Log::append_replicated`], [`Log::follow_start`], [`Log::install_producers`] |
 /// | Truncate | [`Log::end_offset_for`], [`Log::truncate_to`], [`Log::reset_to`] |
-/// | Fsync | [`Log::begin_sync`], [`Log::begin_commit`], [`Log::begin_flush`] |
+/// | Fsync | [`Log::begin_sync`], [`Log::begin_journal_commit`], [`Log::begin_background_fsync`] |
 /// | Read | [`Log::find`], [`Log::replica_read`], [`Log::aborted_transactions`], [`Log::offset_for_time`] |
 /// | Delete old records | [`Log::apply_retention`], [`Log::delete_before`] |
 /// | Compact | [`Log::plan_cleaning`], [`Log::swap_segment`], [`Log::finish_cleaning`] |

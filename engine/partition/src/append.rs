@@ -17,7 +17,7 @@ use crate::replica_state::ReplicaState;
 use crate::{AckError, Partition, ProduceError, Status};
 
 /// Kafka's batch attribute for `LogAppendTime`.
-const TIMESTAMP_TYPE: u16 = 1 << 3;
+const LOG_APPEND_TIME: u16 = 1 << 3;
 
 /// A producer's `acks` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,8 @@ pub enum Ack {
 
 /// Produce.
 impl Partition {
-    /// Appends a batch as the leader. Batches are appended in call order.
+    /// Appends a batch as the leader. Batches are appended in call order. Kafka:
+    /// `appendRecordsToLeader`.
     ///
     /// `original` is the batch as the producer sent it, for the tail cache. Pass `None` if it
     /// differs from the stored batch (log append time, corrected fields).
@@ -116,7 +117,7 @@ impl Partition {
         let log_end = state.log.end();
         state.transfer.on_append(acks, log_end);
         let end_offset = appended.end;
-        let is_append_time = batch.facts().attributes & TIMESTAMP_TYPE != 0;
+        let is_append_time = batch.facts().attributes & LOG_APPEND_TIME != 0;
         plant!("ack-before-replicas" => let acks = if acks == Acks::All { Acks::None } else { acks });
         // A duplicate is acknowledged only once its original is committed.
         let ack = state.acknowledge(acks, end_offset);
@@ -247,7 +248,7 @@ impl ReplicaState {
     /// Accounts for `bytes` appended, then starts a sync or advances the high watermark directly.
     fn after_append(&mut self, bytes: u64) {
         let end = self.log.end();
-        self.offsets.appended(end);
+        self.offsets.advance_end(end);
         self.append_sizes.push(end, bytes);
         let needs_sync = self.config.fsync;
         plant!("ack-waits-for-periodic-flush" => let needs_sync = false);
@@ -256,6 +257,7 @@ impl ReplicaState {
         } else {
             self.advance_high_watermark();
         }
+        // Wakes the followers' fetches now, so that replication overlaps with the leader's fsync.
         self.notify_subscribers();
     }
 

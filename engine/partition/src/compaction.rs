@@ -202,7 +202,7 @@ impl ReplicaState {
     /// If the follower at `position` holds compacted batches that rely on records which an unclean
     /// election has lost, returns where this log diverges from those. Records within the follower's
     /// log are covered by the check of its last epoch.
-    pub(crate) fn diverged_basis(&self, position: &ReplicaPosition) -> Option<EpochEnd> {
+    pub(crate) fn compaction_divergence(&self, position: &ReplicaPosition) -> Option<EpochEnd> {
         let basis = position.compaction.basis?;
         if basis.end_offset <= position.end.max(self.log.start())
             || self.unclean_epoch <= basis.epoch

@@ -1,5 +1,6 @@
 //! Delayed fetches (long polls). A Fetch request has one, registered with every partition that it
-//! reads and woken by commits.
+//! reads and woken when the high watermark advances. Kafka: the fetch purgatory. Only consumers wait
+//! here; a follower's fetch waits on a [`ReadySet`](crate::ReadySet).
 
 use std::future::Future;
 use std::pin::Pin;
@@ -86,8 +87,8 @@ impl Future for Woken {
 /// Delayed fetches.
 impl Partition {
     /// Parks `waiter` on this partition until more bytes are readable. Wakes it immediately if the
-    /// isolation limit already differs from `seen` or the partition was deleted. Dropping the
-    /// returned guard unregisters it.
+    /// partition was deleted, or if [`Isolation::limit`] is no longer `seen`, its value during the
+    /// caller's last read. Dropping the returned guard unregisters it.
     pub fn park(
         self: &Arc<Self>,
         waiter: &Arc<DelayedFetch>,

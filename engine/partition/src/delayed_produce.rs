@@ -1,7 +1,8 @@
 //! Delayed produce: appended batches that wait for their acknowledgement.
 //!
 //! With acks=all a batch waits for the high watermark, with acks=1 only for the leader's own log.
-//! Kafka: DelayedProduce.
+//! Kafka: DelayedProduce and its purgatory. There is no timer here: the front end that awaits the
+//! acknowledgement enforces the request's timeout.
 
 use std::collections::VecDeque;
 

@@ -67,7 +67,7 @@ impl Partition {
                     continue;
                 }
                 // Excludes sync jobs, other recoveries and the removal of the directory.
-                state.sync.begin_flush(self.runtime.mono());
+                state.sync.begin_background_fsync(self.runtime.mono());
                 state.config.group_commit.clone()
             };
             let mut restored = Ok(());
@@ -80,7 +80,7 @@ impl Partition {
                     .await;
             }
             let mut state = self.lock();
-            if state.sync.end_flush() {
+            if state.sync.end_background_fsync() {
                 state.sync.stop();
             }
             if state.lifecycle.is_deleted() {

@@ -19,9 +19,11 @@ const DISK_FULL_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Replication: the follower's side.
 impl Partition {
-    /// The fetch position to send to the leader; `None` unless this is an online follower with a
-    /// leader, and until a sync has made a truncation or the producer state from the leader durable.
-    /// The leader takes a position as proof that this replica's diverged records cannot return.
+    /// The fetch position to send to the leader: Kafka's fetch offset and last fetched epoch, plus the
+    /// fsynced offset. `None` unless this is an online follower with a leader.
+    ///
+    /// Also `None` while a truncation, or producer state from the leader, is not fsynced: the leader
+    /// takes a position as proof that a crash cannot restore this replica's diverged records.
     pub fn position(&self) -> Option<ReplicaPosition> {
         let state = self.lock();
         if state.role.followed_leader().is_none() || !state.lifecycle.is_online() {
@@ -64,7 +66,8 @@ impl Partition {
     }
 
     /// Applies a fetch response from the leader of `epoch`. Ignores responses from another epoch,
-    /// and records that do not start at the local log end offset (KAFKA-18991).
+    /// and records that do not start at the local log end offset (KAFKA-18991). Kafka:
+    /// `processPartitionData`.
     pub fn apply_fetch_result(&self, epoch: LeaderEpoch, result: FetchResult) {
         let mut state = self.lock();
         let is_current = state.epoch == epoch;
@@ -134,7 +137,7 @@ impl ReplicaState {
         let epoch = self.epoch;
         match self.log.append_replicated(bytes, segment, epoch, now_ms) {
             Ok(appended) => {
-                self.offsets.appended(appended.end);
+                self.offsets.advance_end(appended.end);
                 self.append_sizes.push(appended.end, bytes.len() as u64);
                 if appended.rolled {
                     self.runtime.mark("replica.rolled");

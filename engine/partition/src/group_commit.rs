@@ -1,5 +1,7 @@
 //! Group commit across partitions: one journal write makes the appends of many partitions durable.
 //!
+//! "Commit" here means that journal write, not an advance of the high watermark.
+//!
 //! One task commits all queued partitions, without a linger timer: those that are appended to during
 //! a commit share the next one. A few other tasks fsync the partitions with the oldest entries, so
 //! that journal files can be reused. No acknowledgement waits for those fsyncs.
@@ -112,7 +114,7 @@ impl GroupCommit {
             }
             let is_durable = commit.write().await.is_ok();
             for (partition, done) in added.drain(..) {
-                finish_commit(&partition, done, is_durable);
+                finish_journal_commit(&partition, done, is_durable);
             }
             self.reclaim();
             // A commit that wrote nothing has not let any other task run.
@@ -152,7 +154,9 @@ impl fmt::Debug for GroupCommit {
 fn add_to_commit(partition: &Arc<Partition>, commit: &mut Commit) -> Option<SyncDone> {
     let state = &mut *partition.lock();
     let is_online = state.lifecycle.is_online();
-    let done = is_online.then(|| state.log.begin_commit(commit)).flatten();
+    let done = is_online
+        .then(|| state.log.begin_journal_commit(commit))
+        .flatten();
     if done.is_none() {
         state.sync.end_job(partition.runtime.mono());
         state.begin_next_sync();
@@ -161,16 +165,17 @@ fn add_to_commit(partition: &Arc<Partition>, commit: &mut Commit) -> Option<Sync
 }
 
 /// Advances the high watermark of `partition` after a commit, and begins its next sync.
-fn finish_commit(partition: &Arc<Partition>, done: SyncDone, is_durable: bool) {
+fn finish_journal_commit(partition: &Arc<Partition>, done: SyncDone, is_durable: bool) {
     let state = &mut *partition.lock();
     let duration = state.sync.end_job(partition.runtime.mono());
     state.config.counters.fsyncs.observe(duration);
-    state.log.finish_commit(done, is_durable);
+    state.log.finish_journal_commit(done, is_durable);
     state.on_synced();
     state.begin_next_sync();
 }
 
-/// Fsyncs the journaled records of `partition`, while its commits continue if possible.
+/// The background fsync: makes the journaled records of `partition` durable in their segment, while
+/// its journal commits continue if possible.
 async fn fsync_journaled(partition: &Arc<Partition>) {
     let job = {
         let state = &mut *partition.lock();
@@ -178,10 +183,13 @@ async fn fsync_journaled(partition: &Arc<Partition>) {
             // Recovery or deletion releases its journal entries.
             return;
         }
-        let Some(job) = state.log.begin_flush(state.sync.is_flushing()) else {
+        let Some(job) = state
+            .log
+            .begin_background_fsync(state.sync.has_background_fsync())
+        else {
             return state.start_sync();
         };
-        state.sync.begin_flush(partition.runtime.mono());
+        state.sync.begin_background_fsync(partition.runtime.mono());
         job
     };
     partition.runtime.mark("journal.reclaiming");
@@ -190,10 +198,10 @@ async fn fsync_journaled(partition: &Arc<Partition>) {
     let state = &mut *partition.lock();
     match result {
         _ if state.lifecycle.is_deleted() => {}
-        Ok(done) => state.log.finish_flush(done),
+        Ok(done) => state.log.finish_background_fsync(done),
         Err(failure) => state.on_sync_failure(failure),
     }
-    if state.sync.end_flush() {
+    if state.sync.end_background_fsync() {
         state.begin_next_sync();
     }
 }

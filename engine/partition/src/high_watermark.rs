@@ -18,7 +18,7 @@ impl ReplicaState {
         let Role::Leading(leader_state) = &self.role else {
             return;
         };
-        let (fsync, min) = (self.config.fsync, self.config.min_in_sync);
+        let (fsync, min_isr) = (self.config.fsync, self.config.min_in_sync);
         let now = if leader_state.is_sole_replica() {
             // The clock matters only where replicas may lag.
             Duration::ZERO
@@ -26,15 +26,20 @@ impl ReplicaState {
             self.runtime.mono()
         };
         let own = self.local_offsets();
-        plant!("min-isr-ignored" => let min = 1);
+        plant!("min-isr-ignored" => let min_isr = 1);
         let committed =
-            leader_state.compute_high_watermark(own, fsync, min, (self.config.lag_max, now));
+            leader_state.compute_high_watermark(own, fsync, min_isr, (self.config.lag_max, now));
         plant!("leader-commits-alone" => let committed = Some(own.counted(fsync)));
         // Transaction markers wait for fsyncs whatever the durability.
+        let by_sync = true;
         let markers = &mut self.delayed_produces.markers;
         if !markers.is_empty()
-            && let Some(synced) =
-                leader_state.compute_high_watermark(own, true, min, (self.config.lag_max, now))
+            && let Some(synced) = leader_state.compute_high_watermark(
+                own,
+                by_sync,
+                min_isr,
+                (self.config.lag_max, now),
+            )
         {
             markers.complete_through(synced, &Ok(()));
         }
@@ -49,11 +54,11 @@ impl ReplicaState {
     /// Sets the high watermark to `to` if that is higher, completes delayed produces and wakes delayed fetches.
     pub(crate) fn set_high_watermark(&mut self, to: Offset) {
         let before = self.offsets;
-        if !self.offsets.committed(to) {
+        if !self.offsets.advance_high_watermark(to) {
             return;
         }
         self.update_last_stable();
-        if self.sync.on_commit(to) {
+        if self.sync.on_high_watermark(to) {
             self.delayed_fetches.wake();
         }
         self.delayed_produces.acks_all.complete_through(to, &Ok(()));

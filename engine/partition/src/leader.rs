@@ -12,7 +12,7 @@ use crate::role::Role;
 /// Replication: the leader's side.
 impl Partition {
     /// Records the fetch position of follower `broker`. Returns whether the follower may now be
-    /// ready to join the ISR.
+    /// ready to join the ISR. Kafka: `updateFollowerFetchState`.
     ///
     /// A position from another leader epoch is ignored (KIP-320).
     pub fn update_follower(
@@ -30,6 +30,7 @@ impl Partition {
             // records.
             return false;
         }
+        // The follower still needs the leader's producer state, or must refetch its compacted log.
         let is_incomplete = position.missing_producers.is_some()
             || position.requests_restart
             || state.must_restart(broker, position);
@@ -64,6 +65,8 @@ impl Partition {
     /// Serves a fetch from `follower` at `position`, with up to about `bytes_max` bytes of
     /// records. Returns `None` if the follower is up to date or cannot be served yet; subscribers
     /// are notified when that changes.
+    ///
+    /// Reads up to the log end offset, including records that the leader has not fsynced yet.
     pub fn read_for_follower(
         &self,
         follower: BrokerId,
@@ -97,8 +100,9 @@ impl Partition {
             return Some(FetchResult::Producers(page));
         }
         let high_watermark = state.offsets.high_watermark;
-        let boundary = state.log.local().active_segment();
-        let has_unseen_roll = boundary.start == end && position.segment_start != end;
+        let active_segment = state.log.local().active_segment();
+        // Followers roll where the leader did, so even an empty new segment needs a response.
+        let has_unseen_roll = active_segment.start == end && position.segment_start != end;
         let has_current_offsets = high_watermark.min(position.end) <= position.high_watermark
             && !position.requests_log_start()
             && position.replicas_clean == state.cleaning.replicas;
@@ -110,7 +114,7 @@ impl Partition {
             return None;
         }
         let (segment, bytes) = if position.end == end {
-            (boundary, Bytes::new())
+            (active_segment, Bytes::new())
         } else {
             if !state.ensure_in_memory(follower, position.end, bytes_max) {
                 return None;
@@ -153,7 +157,7 @@ impl ReplicaState {
                 None => return Some(FetchResult::OutOfRange { start, end }),
             }
         }
-        if let Some(ours) = self.diverged_basis(position) {
+        if let Some(ours) = self.compaction_divergence(position) {
             self.runtime.mark("replica.basis-diverged");
             return Some(FetchResult::Diverged(ours));
         }
@@ -169,7 +173,7 @@ impl ReplicaState {
         if let Some(is_finished) = self.followers.poll_prefetch(follower, from) {
             return is_finished;
         }
-        let Some(fetching) = self.log.local().prefetch(&self.runtime, from, bytes_max) else {
+        let Some(load) = self.log.local().prefetch(&self.runtime, from, bytes_max) else {
             return true;
         };
         self.runtime.mark("replica.cold-read");
@@ -178,7 +182,7 @@ impl ReplicaState {
         let partition = self.partition();
         self.runtime.spawn("replica-fetch", async move {
             // The read that follows reports any error.
-            let _ = fetching.await;
+            let _ = load.await;
             let mut state = partition.lock();
             state.followers.finish_prefetch(follower, from);
             state.notify_subscribers();
@@ -197,7 +201,7 @@ impl ReplicaState {
     /// Whether the follower's log at `position` has not diverged: this log has the follower's
     /// latest epoch, and that epoch ends here at or after the follower's log end offset.
     fn has_matching_log(&self, position: &ReplicaPosition) -> bool {
-        if self.diverged_basis(position).is_some() {
+        if self.compaction_divergence(position).is_some() {
             return false;
         }
         let Some(last) = position.last_epoch else {

@@ -93,7 +93,9 @@ pub use offsets::Offsets;
 pub use packing::{PackedSizes, batch_codec, batch_codec_of, segment_compression};
 pub use packing_pressure::{PACKER_POLL_INTERVAL, PackerSignal, Pressure};
 pub use partition::{Partition, PartitionConfig};
-pub use read::{EncodedOptions, EpochFence, Fetching, Isolation, Lookup, ReadBudget, Readable};
+pub use read::{
+    EncodedOptions, EpochFence, Isolation, Lookup, PageCacheLoad, ReadBudget, Readable,
+};
 pub use reader::{Reader, Watermarks};
 pub use ready_set::{Notified, ReadySet};
 pub use role::Membership;

@@ -31,7 +31,7 @@ impl Offsets {
     }
 
     /// Moves the end forward after an append.
-    pub fn appended(&mut self, end: Offset) {
+    pub fn advance_end(&mut self, end: Offset) {
         assert!(
             self.end <= end,
             "an append moved the end from {} back to {end}",
@@ -42,7 +42,7 @@ impl Offsets {
     }
 
     /// Advances the high watermark to `to`, never moving it back. Returns whether it moved.
-    pub fn committed(&mut self, to: Offset) -> bool {
+    pub fn advance_high_watermark(&mut self, to: Offset) -> bool {
         assert!(
             to <= self.end,
             "commit up to {to} is past the end {}",
@@ -121,16 +121,16 @@ mod tests {
     #[test]
     fn a_commit_never_moves_the_high_watermark_back() {
         let mut offsets = Offsets::at(Offset(0), Offset(0));
-        offsets.appended(Offset(10));
-        assert!(offsets.committed(Offset(7)));
-        assert!(!offsets.committed(Offset(3)));
+        offsets.advance_end(Offset(10));
+        assert!(offsets.advance_high_watermark(Offset(7)));
+        assert!(!offsets.advance_high_watermark(Offset(3)));
         assert_eq!(offsets.high_watermark, Offset(7));
     }
 
     #[test]
     fn advancing_the_log_start_past_the_high_watermark_raises_it() {
         let mut offsets = Offsets::at(Offset(0), Offset(0));
-        offsets.appended(Offset(10));
+        offsets.advance_end(Offset(10));
         offsets.advance_start(Offset(6));
         assert_eq!(offsets.high_watermark, Offset(6));
         assert_eq!(offsets.last_stable, Offset(6));

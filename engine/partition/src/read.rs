@@ -47,7 +47,7 @@ pub struct ReadBudget {
     pub encoded: Option<EncodedOptions>,
     /// Blocks this core if the bytes are not in the page cache. Set after waiting on
     /// [`Lookup::Cold`], in case they were evicted again.
-    pub stall: bool,
+    pub may_block: bool,
 }
 
 /// The fields of [`EncodedLimits`] that a [`ReadBudget`] does not have anyway.
@@ -103,19 +103,19 @@ pub enum Readable {
 pub enum Lookup {
     /// The read is complete; it may have found nothing.
     Done(Readable),
-    /// The bytes are not in the page cache. Await `fetching`, then read again with `stall` set.
+    /// The bytes are not in the page cache. Await `load`, then read again with `may_block` set.
     Cold {
         /// Completes when the bytes are in the page cache.
-        fetching: Fetching,
+        load: PageCacheLoad,
         /// The watermarks at the time of the read.
         offsets: Offsets,
     },
 }
 
 /// A prefetch from disk into the page cache. Dropping the future does not cancel the I/O.
-pub struct Fetching(pub(crate) Prefetch);
+pub struct PageCacheLoad(pub(crate) Prefetch);
 
-impl Future for Fetching {
+impl Future for PageCacheLoad {
     type Output = Result<(), DiskError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -123,8 +123,8 @@ impl Future for Fetching {
     }
 }
 
-impl fmt::Debug for Fetching {
+impl fmt::Debug for PageCacheLoad {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Fetching")
+        f.write_str("PageCacheLoad")
     }
 }

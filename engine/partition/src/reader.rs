@@ -3,8 +3,10 @@
 //! A read takes the first source that has the requested offset:
 //!
 //! 1. the tail cache, with the v2 batches that producers sent;
-//! 2. the blocks of a packed segment that hold v2 batches;
-//! 3. the stored batches of a segment.
+//! 2. the blocks of a packed (compressed) segment that hold v2 batches;
+//! 3. the stored batches of a segment, which are in Highwater's own record format.
+//!
+//! The code calls v2 batches *encoded*, because they are already in Kafka's wire format.
 //!
 //! Page cache misses, decoding and checksums are handled outside the partition lock.
 
@@ -19,7 +21,8 @@ use crate::bounded_read::BoundedRead;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{
-    EpochFence, Fetching, Isolation, Lookup, OffsetError, Offsets, Partition, ReadBudget, Readable,
+    EpochFence, Isolation, Lookup, OffsetError, Offsets, PageCacheLoad, Partition, ReadBudget,
+    Readable,
 };
 
 /// The conditions under which a client may read a partition: the leader epoch that the client
@@ -108,9 +111,9 @@ impl Reader<'_> {
         loop {
             match self.read(from, budget, isolation)? {
                 Lookup::Done(readable) => return Ok(readable),
-                Lookup::Cold { fetching, .. } => fetching.await.map_err(ReadError::Disk)?,
+                Lookup::Cold { load, .. } => load.await.map_err(ReadError::Disk)?,
             }
-            budget.stall = true;
+            budget.may_block = true;
         }
     }
 
@@ -119,36 +122,36 @@ impl Reader<'_> {
     /// any more; a new read reports why. Blocks this core unless [`Reader::prefetch`] precedes it.
     pub fn continue_read(self, from: Offset, max_bytes: usize) -> Option<Bytes> {
         let state = self.partition.lock();
-        let limit = self.admit(&state).ok()?.high_watermark;
+        let limit = self.checked_offsets(&state).ok()?.high_watermark;
         let found = state.log.find(from, limit, max_bytes, false).ok()?;
         Some(found.into_unverified())
     }
 
     /// Starts to load the bytes of a read at `from` into the page cache. `None` if they are cached,
     /// or if this broker has no committed records there to serve.
-    pub fn prefetch(self, from: Offset, max_bytes: usize) -> Option<Fetching> {
+    pub fn prefetch(self, from: Offset, max_bytes: usize) -> Option<PageCacheLoad> {
         let state = self.partition.lock();
-        if from >= self.admit(&state).ok()?.high_watermark {
+        if from >= self.checked_offsets(&state).ok()?.high_watermark {
             return None;
         }
         let load = state.log.local().prefetch(&state.runtime, from, max_bytes);
-        load.map(Fetching)
+        load.map(PageCacheLoad)
     }
 
     /// Like [`Reader::prefetch`], for a read with `budget`.
-    pub fn prefetch_for(self, from: Offset, budget: ReadBudget) -> Option<Fetching> {
+    pub fn prefetch_for(self, from: Offset, budget: ReadBudget) -> Option<PageCacheLoad> {
         let Some(limits) = budget.encoded_limits() else {
             return self.prefetch(from, budget.max_bytes);
         };
         let state = self.partition.lock();
-        if from >= self.admit(&state).ok()?.high_watermark {
+        if from >= self.checked_offsets(&state).ok()?.high_watermark {
             return None;
         }
         let load = state
             .log
             .local()
             .prefetch_encoded(&state.runtime, from, limits);
-        load.map(Fetching)
+        load.map(PageCacheLoad)
     }
 
     /// The watermarks and the leader epoch.
@@ -158,7 +161,7 @@ impl Reader<'_> {
     /// until a new leader's high watermark has reached the start of its epoch (KIP-207).
     pub fn watermarks(self) -> Result<Watermarks, OffsetError> {
         let state = self.partition.lock();
-        let offsets = self.admit(&state)?;
+        let offsets = self.checked_offsets(&state)?;
         if !self.allows_follower && state.is_high_watermark_stale() {
             return Err(OffsetError::HighWatermarkUnknown(offsets));
         }
@@ -173,7 +176,7 @@ impl Reader<'_> {
     /// # Errors
     /// [`OffsetError`].
     pub fn check_epoch(self) -> Result<(), OffsetError> {
-        self.admit(&self.partition.lock()).map(drop)
+        self.checked_offsets(&self.partition.lock()).map(drop)
     }
 
     /// Returns the end offset of the largest epoch `<= asked`, or `None` if it is unknown. Serves
@@ -183,7 +186,7 @@ impl Reader<'_> {
     /// [`OffsetError`] when the reader's own epoch is not current.
     pub fn epoch_end(self, asked: LeaderEpoch) -> Result<Option<EpochEnd>, OffsetError> {
         let state = self.partition.lock();
-        self.admit(&state)?;
+        self.checked_offsets(&state)?;
         let end = state.log.end_offset_for(asked);
         // An epoch older than all records ends at the log start offset.
         Ok(end.map(|end| EpochEnd {
@@ -194,7 +197,7 @@ impl Reader<'_> {
 
     /// Returns the watermarks if this broker serves the reader and its leader epoch is current
     /// (KIP-320). An offline leader still serves committed records, if they are fsynced.
-    pub(crate) fn admit(self, state: &ReplicaState) -> Result<Offsets, OffsetError> {
+    pub(crate) fn checked_offsets(self, state: &ReplicaState) -> Result<Offsets, OffsetError> {
         let current = state.epoch;
         match self.fence {
             Some(asked) if asked < current => return Err(OffsetError::Fenced { asked, current }),
@@ -260,7 +263,7 @@ impl Reader<'_> {
         verify: Verify,
     ) -> Result<Lookup, OffsetError> {
         let mut state = self.partition.lock();
-        let offsets = self.admit(&state)?;
+        let offsets = self.checked_offsets(&state)?;
         self.check_range(&state, from)?;
         let limit = isolation.limit(&offsets);
         plant!("reads-uncommitted" => let limit = offsets.end);
@@ -287,14 +290,14 @@ impl Reader<'_> {
         if let Some(readable) = read.read_tail_cache(&mut state, limits) {
             return Ok(Lookup::Done(readable));
         }
-        if !budget.stall
-            && let Some(load) = state
+        if !budget.may_block
+            && let Some(prefetch) = state
                 .log
                 .local()
                 .prefetch_encoded(&state.runtime, from, limits)
         {
-            let fetching = Fetching(load);
-            return Ok(Lookup::Cold { fetching, offsets });
+            let load = PageCacheLoad(prefetch);
+            return Ok(Lookup::Cold { load, offsets });
         }
         if let Some(blocks) = state.log.local().find_encoded(from..limit, limits)
             && let Some(mut aborted) = read.all_aborted(&state, blocks.end_max())
@@ -329,16 +332,18 @@ impl Reader<'_> {
         let ReadBudget {
             max_bytes,
             at_least_one,
-            stall,
+            may_block,
             ..
         } = read.budget;
         let (log, offsets) = (&state.log, state.offsets);
         let seed = log.crc_seed();
         let mut from = read.from;
         loop {
-            if !stall && let Some(load) = log.local().prefetch(&state.runtime, from, max_bytes) {
-                let fetching = Fetching(load);
-                return Ok(Lookup::Cold { fetching, offsets });
+            if !may_block
+                && let Some(prefetch) = log.local().prefetch(&state.runtime, from, max_bytes)
+            {
+                let load = PageCacheLoad(prefetch);
+                return Ok(Lookup::Cold { load, offsets });
             }
             let next = log.skip_removed(from, read.limit);
             if next == from {

@@ -87,7 +87,7 @@ impl ReplicaState {
         // The high watermark is not persisted: it starts at the log start and replication advances
         // it.
         let mut offsets = Offsets::at(log.start(), log.start());
-        offsets.appended(log.end());
+        offsets.advance_end(log.end());
         let mut suspects = SuspectSegments::default();
         suspects.on_open(log.segments());
         log.set_journal(config.journal());

@@ -1,12 +1,16 @@
 //! Makes appended records durable.
 //!
 //! ```text
-//!  start_sync --> begin_next_sync --+--> journal write (`group_commit`) --+--> on_synced
-//!                      ^          +--> sync job with its own fsyncs ----+        |
-//!                      +------------------- more to sync ------------------------+
+//!  start_sync --> begin_next_sync --+--> journal commit (`group_commit`) --+--> on_synced
+//!                      ^            +--> sync job with its own fsyncs -----+        |
+//!                      +------------------- more to sync ---------------------------+
 //! ```
 //! A partition runs one sync at a time. All batches appended during a sync share the next one, and
 //! no append blocks on a sync.
+//!
+//! A *sync* is either of the two. A journal commit only makes records durable on this broker; they
+//! are committed in Kafka's sense once the high watermark passes them. A *background fsync* later
+//! makes them durable in their segment, so that their space in the journal can be reused.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -55,7 +59,7 @@ impl Partition {
         self.await_sync_idle().await;
     }
 
-    /// Waits until no sync or flush is running.
+    /// Waits until no sync or background fsync is running.
     async fn await_sync_idle(&self) {
         let Some(ended) = self.lock().sync.wait() else {
             return;
@@ -102,6 +106,7 @@ impl Partition {
         }
     }
 
+    /// Runs `job`, and records in the `PageCacheTrust` while it is slow.
     pub(crate) async fn run_job(&self, job: SyncJob) -> Result<SyncDone, DiskError> {
         let mut run = pin!(job.run());
         if let Either::First(result) =
@@ -134,7 +139,7 @@ impl ReplicaState {
     pub(crate) fn begin_next_sync(&mut self) {
         if let Some(group_commit) = &self.config.group_commit
             && self.lifecycle.is_online()
-            && self.log.may_commit()
+            && self.log.can_sync_via_journal()
         {
             self.sync.begin_job(self.runtime.mono());
             group_commit.enqueue(&self.owner);
@@ -147,7 +152,7 @@ impl ReplicaState {
     }
 
     fn begin_job(&mut self) -> Option<SyncJob> {
-        if self.sync.defer_during_flush() {
+        if self.sync.defer_during_background_fsync() {
             return None;
         }
         // With `durability=replicated`, records appended during a sync wait for the next flush
@@ -169,6 +174,7 @@ impl ReplicaState {
         job
     }
 
+    /// Called after a journal commit or a sync job, which may have advanced the fsynced offset.
     pub(crate) fn on_synced(&mut self) {
         if self.lifecycle.is_online() {
             self.advance_high_watermark();

@@ -8,8 +8,9 @@ use highwater_types::Offset;
 /// The minimum time between first seeing a slow disk operation and declaring the disk hung.
 const HANG_PAUSE: Duration = Duration::from_millis(200);
 
-/// A partition runs one sync job or commit at a time, until none is due. A flush may run beside a
-/// commit but not beside a sync job, because of two concurrent fsyncs only one would see an error.
+/// A partition runs one sync job or journal commit at a time, until none is due; `begin_job` and
+/// `end_job` cover both. A background fsync may run beside a journal commit, but not beside a sync
+/// job: if two fsyncs of one file run concurrently, only one of them reports a write error.
 ///
 /// ```text
 ///           request            begin_job
@@ -27,9 +28,9 @@ pub(crate) struct SyncState {
     job_began: Option<Duration>,
     /// How long the last job took, until [`SyncState::take_latency`].
     last_job: Duration,
-    /// When the flush in progress began.
-    flush_began: Option<Duration>,
-    /// Whether a sync job waits for that flush.
+    /// When the background fsync in progress began.
+    background_fsync_began: Option<Duration>,
+    /// Whether a sync job waits for that background fsync.
     is_deferred: bool,
     /// When [`SyncState::disk_health`] first found the disk slow.
     slow_since: Option<Duration>,
@@ -52,28 +53,31 @@ pub(crate) enum DiskHealth {
 
 impl SyncState {
     pub(crate) fn is_running(&self) -> bool {
-        self.is_running || self.is_flushing()
+        self.is_running || self.has_background_fsync()
     }
 
-    pub(crate) fn is_flushing(&self) -> bool {
-        self.flush_began.is_some()
+    pub(crate) fn has_background_fsync(&self) -> bool {
+        self.background_fsync_began.is_some()
     }
 
-    pub(crate) fn begin_flush(&mut self, now: Duration) {
-        assert_eq!(self.flush_began, None, "a flush is in progress");
-        self.flush_began = Some(now);
+    pub(crate) fn begin_background_fsync(&mut self, now: Duration) {
+        assert_eq!(
+            self.background_fsync_began, None,
+            "a background fsync is in progress"
+        );
+        self.background_fsync_began = Some(now);
     }
 
-    /// Returns whether the next sync job must wait for [`SyncState::end_flush`].
-    pub(crate) fn defer_during_flush(&mut self) -> bool {
-        self.is_deferred = self.is_flushing();
+    /// Returns whether the next sync job must wait for [`SyncState::end_background_fsync`].
+    pub(crate) fn defer_during_background_fsync(&mut self) -> bool {
+        self.is_deferred = self.has_background_fsync();
         self.check();
         self.is_deferred
     }
 
     /// Returns whether the caller must begin a deferred sync.
-    pub(crate) fn end_flush(&mut self) -> bool {
-        self.flush_began = None;
+    pub(crate) fn end_background_fsync(&mut self) -> bool {
+        self.background_fsync_began = None;
         self.wake_waiters();
         std::mem::take(&mut self.is_deferred)
     }
@@ -144,7 +148,7 @@ impl SyncState {
         limit: Option<Duration>,
         now: Duration,
     ) -> DiskHealth {
-        let began = [self.job_began, self.flush_began, read_began]
+        let began = [self.job_began, self.background_fsync_began, read_began]
             .into_iter()
             .flatten()
             .min();
@@ -172,7 +176,7 @@ impl SyncState {
     }
 
     /// Records a new high watermark. Returns whether that has unblocked reads.
-    pub(crate) fn on_commit(&mut self, high_watermark: Offset) -> bool {
+    pub(crate) fn on_high_watermark(&mut self, high_watermark: Offset) -> bool {
         let reached = self.recovery_end.take_if(|end| high_watermark >= *end);
         reached.is_some()
     }
@@ -206,13 +210,13 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_job_waits_for_a_flush_and_waiters_for_both() {
+    fn a_sync_job_waits_for_a_background_fsync_and_waiters_for_both() {
         let mut sync = SyncState::default();
         assert!(sync.wait().is_none());
-        sync.begin_flush(Duration::ZERO);
-        let mut ended = sync.wait().expect("a flush is running");
-        assert!(sync.request() && sync.defer_during_flush());
-        assert!(sync.end_flush());
+        sync.begin_background_fsync(Duration::ZERO);
+        let mut ended = sync.wait().expect("a background fsync is running");
+        assert!(sync.request() && sync.defer_during_background_fsync());
+        assert!(sync.end_background_fsync());
         assert_eq!(ended.try_recv(), Ok(None));
         sync.stop();
         assert_eq!(ended.try_recv(), Ok(Some(())));
@@ -234,8 +238,8 @@ mod tests {
     fn reads_are_unblocked_once_when_the_recovered_records_are_committed() {
         let mut sync = SyncState::default();
         sync.block_reads_until(Some(Offset(5)));
-        assert!(!sync.on_commit(Offset(4)) && sync.blocks_reads());
-        assert!(sync.on_commit(Offset(5)) && !sync.blocks_reads());
-        assert!(!sync.on_commit(Offset(6)));
+        assert!(!sync.on_high_watermark(Offset(4)) && sync.blocks_reads());
+        assert!(sync.on_high_watermark(Offset(5)) && !sync.blocks_reads());
+        assert!(!sync.on_high_watermark(Offset(6)));
     }
 }

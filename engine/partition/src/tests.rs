@@ -398,7 +398,7 @@ fn delete_records_completes_once_it_is_durable_on_the_follower() {
             max_bytes: 100,
             at_least_one: true,
             encoded: None,
-            stall: true,
+            may_block: true,
         };
         leader
             .leader_reader(None)

@@ -64,7 +64,7 @@ impl Reader<'_> {
 
     fn with_readable_log<T>(self, read: impl FnOnce(&Log) -> Option<T>) -> Option<T> {
         let state = self.partition.lock();
-        self.admit(&state).ok()?;
+        self.checked_offsets(&state).ok()?;
         read(&state.log)
     }
 
@@ -74,7 +74,7 @@ impl Reader<'_> {
         find: impl FnOnce(&Log, Offset) -> Result<Option<TimestampAndOffset>, ReadError>,
     ) -> Result<Option<FoundTime>, OffsetError> {
         let state = self.partition.lock();
-        let limit = isolation.limit(&self.admit(&state)?);
+        let limit = isolation.limit(&self.checked_offsets(&state)?);
         let found = find(&state.log, limit);
         drop(state);
         let found = found.map_err(|error| self.partition.lock().on_read_error(error))?;

@@ -254,8 +254,10 @@ impl LeaderState {
     /// Computes the high watermark. Returns `None` while under min ISR, or while a member of the
     /// maximal ISR has not fetched yet.
     ///
-    /// The result is the smallest end offset in the maximal ISR. A caught-up follower that is about
+    /// The result is the smallest offset in the maximal ISR: the fsynced offset if `by_sync`, and
+    /// otherwise the log end offset. `own` are the leader's offsets. A caught-up follower that is about
     /// to join also counts; under load it would otherwise never reach the high watermark (KIP-966).
+    /// The result may be below the current high watermark, which the caller then keeps.
     /// Kafka: `maybeIncrementLeaderHW`.
     #[must_use]
     pub fn compute_high_watermark(

@@ -106,7 +106,7 @@ impl Log {
         let first = self.local.segments.remove(0);
         let delay_ms = i64::try_from(self.local.config.file_delete_delay_ms).unwrap_or(i64::MAX);
         // The removal counts sync jobs, so one of them must fsync the snapshot.
-        self.snapshots.flushing = None;
+        self.snapshots.in_background_fsync = None;
         let awaits_snapshot = !self.snapshots.pending.is_empty();
         self.removals.add_delete(PendingDelete {
             path: first.path(),

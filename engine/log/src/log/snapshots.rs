@@ -1,6 +1,6 @@
 //! Producer state snapshots, which let recovery avoid replaying the whole log.
 //!
-//! A snapshot is taken at a segment roll, at a clean shutdown, and in a sync job or flush once
+//! A snapshot is taken at a segment roll, at a clean shutdown, and in a sync job or background fsync once
 //! enough bytes were appended since the last one. A failed snapshot write is not an error; it only
 //! lengthens the replay.
 
@@ -43,8 +43,8 @@ pub(super) struct Snapshots {
     pub(super) pending: Vec<PendingSnapshot>,
     /// Bytes appended since the last snapshot.
     pub(super) since_bytes: u64,
-    /// The pending snapshot that a background flush makes durable, so that it needs no sync job.
-    pub(super) flushing: Option<Offset>,
+    /// The pending snapshot that a background fsync makes durable, so that it needs no sync job.
+    pub(super) in_background_fsync: Option<Offset>,
 }
 
 impl Snapshots {
@@ -54,7 +54,7 @@ impl Snapshots {
             durable: Vec::new(),
             pending: Vec::new(),
             since_bytes: 0,
-            flushing: None,
+            in_background_fsync: None,
         }
     }
 
@@ -67,7 +67,7 @@ impl Snapshots {
     pub(super) fn needs_sync(&self) -> bool {
         self.pending
             .iter()
-            .any(|snapshot| Some(snapshot.offset) != self.flushing)
+            .any(|snapshot| Some(snapshot.offset) != self.in_background_fsync)
     }
 
     /// Whether enough was appended since the last snapshot that the next sync job must write one.
@@ -132,7 +132,7 @@ impl Snapshots {
 
     /// Removes the snapshots whose offset satisfies `is_stale`. Durable after the next sync job.
     pub(super) fn remove_if(&mut self, is_stale: impl Fn(&Offset) -> bool, dirty: &mut DirtyFiles) {
-        self.flushing = None;
+        self.in_background_fsync = None;
         let durable = std::mem::take(&mut self.durable);
         let pending = std::mem::take(&mut self.pending);
         let pending_offsets = pending.iter().map(|snapshot| &snapshot.offset);

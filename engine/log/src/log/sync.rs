@@ -7,7 +7,8 @@
 //! loss could drop.
 //!
 //! If only a few appended bytes are unsynced, a commit of the journal takes the place of the job. A
-//! later job, or a flush that runs beside further commits, then fsyncs the segment: see `journaled`.
+//! later job, or a background fsync that runs beside further journal commits, then fsyncs the segment:
+//! see `journaled`.
 
 use bytes::Bytes;
 use highwater_journal::{Commit, Journal};
@@ -39,7 +40,7 @@ pub struct SyncJob {
     index_writes: Option<(Kv, Vec<KvOp>)>,
     reclaim: Option<Reclaim>,
     point: SyncPoint,
-    /// The checkpoint after a flush.
+    /// The checkpoint after a background fsync.
     checkpoint: Option<LogCheckpoint>,
 }
 
@@ -159,7 +160,7 @@ impl Log {
 
     /// Returns a job that makes everything appended so far durable. Returns `None` if there is
     /// nothing to sync, the log is offline, or another job is in progress; in the last case call it
-    /// again after [`Log::finish_sync`]. No flush may be in progress.
+    /// again after [`Log::finish_sync`]. No background fsync may be in progress.
     pub fn begin_sync(&mut self) -> Option<SyncJob> {
         if self.local.failed.is_some() || !self.sync.may_begin_job() || !self.needs_sync() {
             return None;
@@ -255,7 +256,7 @@ impl Log {
 
     /// Whether a commit of the journal would make all changes durable.
     #[must_use]
-    pub fn may_commit(&self) -> bool {
+    pub fn can_sync_via_journal(&self) -> bool {
         let (last, synced) = (self.local.segments.active(), self.sync.point());
         last.no == synced.segment
             && self
@@ -268,9 +269,9 @@ impl Log {
     }
 
     /// Like [`Log::begin_sync`], but adds the unsynced records to `commit`. Returns the argument for
-    /// [`Log::finish_commit`], or `None` if they need a sync job.
-    pub fn begin_commit(&mut self, commit: &mut Commit) -> Option<SyncDone> {
-        if !self.may_commit() {
+    /// [`Log::finish_journal_commit`], or `None` if they need a sync job.
+    pub fn begin_journal_commit(&mut self, commit: &mut Commit) -> Option<SyncDone> {
+        if !self.can_sync_via_journal() {
             return None;
         }
         let checkpoint = self.checkpoint();
@@ -294,7 +295,7 @@ impl Log {
     }
 
     /// Advances `synced` if the commit `is_durable`. Otherwise its records need a sync job.
-    pub fn finish_commit(&mut self, done: SyncDone, is_durable: bool) {
+    pub fn finish_journal_commit(&mut self, done: SyncDone, is_durable: bool) {
         if !is_durable {
             self.sync.invalidate_job();
         }
@@ -303,10 +304,12 @@ impl Log {
     }
 
     /// Returns a job that fsyncs the records in the journal, and writes a producer snapshot if one
-    /// is due. Commits may continue until [`Log::finish_flush`], but no sync job may begin.
+    /// is due. Journal commits may continue until [`Log::finish_background_fsync`], but no sync job
+    /// may begin.
     ///
-    /// Returns `None` if the next sync job does this instead, as when another flush `is_running`.
-    pub fn begin_flush(&mut self, is_running: bool) -> Option<SyncJob> {
+    /// Returns `None` if the next sync job does this instead, as when another background fsync
+    /// `is_running`.
+    pub fn begin_background_fsync(&mut self, is_running: bool) -> Option<SyncJob> {
         if is_running || self.local.failed.is_some() || self.has_unsynced_structure() {
             self.journaled.request_fsync();
             return None;
@@ -314,7 +317,7 @@ impl Log {
         let (_, file) = self.journaled.take_dirty()?;
         if self.snapshots.is_due(&self.producers) {
             self.take_snapshot();
-            self.snapshots.flushing = self
+            self.snapshots.in_background_fsync = self
                 .snapshots
                 .pending
                 .last()
@@ -326,10 +329,10 @@ impl Log {
         })
     }
 
-    /// Completes a flush, and advances the checkpoint.
-    pub fn finish_flush(&mut self, done: SyncDone) {
+    /// Completes a background fsync, and advances the checkpoint.
+    pub fn finish_background_fsync(&mut self, done: SyncDone) {
         self.journaled.finish_fsync(done.checkpoint);
-        if let Some(offset) = self.snapshots.flushing.take() {
+        if let Some(offset) = self.snapshots.in_background_fsync.take() {
             self.snapshots.mark_synced(&[offset], self.end());
             self.snapshots
                 .remove_old(&self.local, &self.meta, &self.removals);

@@ -210,7 +210,7 @@ fn a_read_of_one_byte_from_any_offset_reaches_the_next_record() {
             min_bytes: 0,
             allows_zstd: true,
         }),
-        stall: false,
+        may_block: false,
     };
     for (from, expected) in (0..14).zip([0].into_iter().chain([12; 12]).chain([13])) {
         let read =

@@ -97,7 +97,7 @@ fn a_corrupt_marker_withholds_only_transactional_records_from_read_committed() {
             max_bytes: 1,
             at_least_one: true,
             encoded: None,
-            stall: true,
+            may_block: true,
         };
         leader
             .leader_reader(None)

@@ -8,6 +8,10 @@
 //! A *position* is one partition's entry in a fetch request: its fetch offset, last fetched epoch and
 //! fsynced offset.
 //!
+//! Unlike in Kafka, the next fetch cannot serve as the only acknowledgement: it is sent before the
+//! fsync ends, and may then wait at the leader. So a `Progress` notice, which has no response,
+//! reports the fsync.
+//!
 //! After a change of leader, the metadata publisher calls [`ReplicaFetchers::add_partitions`]. The fetcher of
 //! the old leader forgets the partition, and that of the new leader reports its position. If the
 //! logs have diverged, the response makes the partition truncate its log (KIP-101).

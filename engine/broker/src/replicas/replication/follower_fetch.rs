@@ -1,5 +1,9 @@
 //! Follower fetches on the leader: responds as soon as there is new data for any of the follower's
 //! partitions.
+//!
+//! `service/dispatch.rs` passes the positions of each fetch and `Progress` notice to
+//! [`FollowerSessions::record_positions`], which may advance high watermarks. A fetch then waits in
+//! [`FollowerSessions::handle_fetch`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -46,7 +46,7 @@ pub enum AppendRejection {
 
 /// Appends `batch` to `partition`, a local replica of a topic with `settings`. `original` and
 /// `acks` are as in [`Partition::append`]. If the client `sender` chose the batch's producer id, a
-/// new producer must fit within its share.
+/// new producer must fit within that user's limit on producer state.
 ///
 /// # Errors
 /// [`AppendRejection`]; nothing was appended.
@@ -114,9 +114,12 @@ fn append_with_space(
     if settings.timestamp_type == TimestampType::LogAppendTime {
         batch.stamp_append_time(now_ms);
     }
+    // An MQTT batch must not be appended once its topic name may map to another partition (ADR 21).
     let routed_in = routing_epoch::of_batch(batch.bytes());
     let is_routed = || routed_in.is_none_or(|epoch| epoch == routing_epoch::current(broker));
     let producer = sender.zip(batch.facts().producer);
+    // Making space for a new producer locks other partitions. So if its user is at the limit, the
+    // append is rejected under this partition's lock, and repeated after the eviction.
     let mut uncharged = None;
     let mut is_admitted = |log: &Log| {
         uncharged = producer.filter(|(sender, producer)| {

@@ -345,7 +345,7 @@ async fn timestamp_of(replica: &Partition, range: SeekResult, is_backward: bool)
         max_bytes: 1,
         at_least_one: true,
         encoded: None,
-        stall: false,
+        may_block: false,
     };
     let at = if is_backward {
         Offset(range.end.0 - 1)

@@ -378,7 +378,7 @@ async fn read_replica(
         max_bytes: bytes_max as usize,
         at_least_one: true,
         encoded: None,
-        stall: false,
+        may_block: false,
     };
     let mut may_wait = !wait.is_zero();
     loop {

@@ -1,4 +1,8 @@
-//! Produce: appends batches in arrival order, and lets them share fsyncs.
+//! Produce: appends batches in arrival order, and lets them share fsyncs. Kafka:
+//! `handleProduceRequest` and `ReplicaManager.appendRecords`.
+//!
+//! [`handle`] passes each batch to `batch`, which validates and appends it. With acks=all the
+//! response then waits in `await_acks`, while the connection handles its next request.
 
 mod await_acks;
 mod batch;
@@ -34,7 +38,7 @@ use crate::error_code::{BatchRejection, ResponseError};
 use crate::throttles::{await_repayment, quota_wait_max};
 use crate::transactions::Unverified;
 use await_acks::{PendingAck, PendingResponses, UnconfirmedError, await_acks};
-use batch::Shared;
+use batch::BatchAppender;
 use recompress::Recompression;
 pub(crate) use repeated_partition::{has_repeated_partition, reject_all};
 
@@ -50,8 +54,16 @@ const PACKER_WAIT_MAX: Duration = Duration::from_secs(5);
 enum Step {
     Done,
     Yield,
+    /// Space is short: the next batch waits until the packer has compressed a sealed segment.
     AwaitPacker,
+    /// The next batch must first be converted to its topic's `compression.type`.
     Recompress(Box<Recompression>),
+}
+
+/// Where a partition's response is in the Produce response, as indexes into its lists.
+struct ResponseSlot {
+    topic: usize,
+    partition: usize,
 }
 
 /// The progress of appending a request's batches.
@@ -82,9 +94,9 @@ pub(crate) fn handle<'a>(
     request: ProduceRequest,
 ) -> Progress<'a> {
     let mut produce = Produce::new(frontend, context, request);
-    let pending = produce.shared.begin_verification(&produce.request);
-    if pending.is_none()
-        && produce.excess_debt().is_zero()
+    let verification = produce.appender.begin_verification(&produce.request);
+    if verification.is_none()
+        && produce.quota_delay().is_zero()
         && matches!(produce.append_some(), Step::Done)
     {
         return Progress::Appended(produce.into_reply());
@@ -96,19 +108,24 @@ pub(crate) fn handle<'a>(
         if context.throttles.is_prepaid() {
             deadline += quota_wait_max(&frontend.broker, &produce.request);
         }
-        match pending {
-            Some(pending) => produce.shared.verify(&produce.request, pending).await,
+        match verification {
+            Some(verification) => {
+                produce
+                    .appender
+                    .verify(&produce.request, verification)
+                    .await
+            }
             None => runtime.yield_to_io().await,
         }
         loop {
-            let is_repaid = await_repayment(runtime, deadline, || produce.excess_debt()).await;
-            produce.shared.is_over_quota = !is_repaid;
+            let is_repaid = await_repayment(runtime, deadline, || produce.quota_delay()).await;
+            produce.appender.is_over_quota = !is_repaid;
             match produce.append_some() {
                 Step::Done => return produce.into_reply(),
                 Step::Yield => runtime.yield_to_io().await,
                 Step::Recompress(job) => {
-                    let recompressed = produce.shared.recompress(*job).await;
-                    produce.shared.recompressed.set(recompressed);
+                    let recompressed = produce.appender.recompress(*job).await;
+                    produce.appender.recompressed.set(recompressed);
                     produce.is_next_recompressed = true;
                 }
                 Step::AwaitPacker => {
@@ -122,11 +139,11 @@ pub(crate) fn handle<'a>(
 
 /// A Produce request whose batches are being appended, in order.
 struct Produce<'a> {
-    shared: Shared<'a>,
+    appender: BatchAppender<'a>,
     context: &'a Context<'a>,
     request: ProduceRequest,
     /// Index in the request of the topic whose batches are being appended.
-    at: usize,
+    topic_index: usize,
     /// One per topic, holding the responses for the batches processed so far.
     responses: Vec<TopicProduceResponse>,
     pending: PendingResponses,
@@ -144,7 +161,7 @@ impl<'a> Produce<'a> {
     ) -> Self {
         let broker = &frontend.broker;
         let version = context.version();
-        let shared = Shared {
+        let appender = BatchAppender {
             frontend,
             context,
             broker,
@@ -169,65 +186,71 @@ impl<'a> Produce<'a> {
                 .sum(),
         };
         let topics = request.topic_data.iter();
-        let answers = topics.map(|topic| {
+        let responses = topics.map(|topic| {
             let partitions = Vec::with_capacity(topic.partition_data.len());
             topic_response(version, topic).with_partition_responses(partitions)
         });
         Self {
-            shared,
+            appender,
             context,
-            responses: answers.collect(),
+            responses: responses.collect(),
             packer_wait: PACKER_WAIT_MAX
                 .min(Duration::from_millis(request.timeout_ms.max(0) as u64 / 2)),
             request,
-            at: 0,
+            topic_index: 0,
             is_next_recompressed: false,
             pending: PendingResponses::default(),
         }
     }
 
     /// How long the remaining batches, if there are any, must wait for `producer_byte_rate`.
-    fn excess_debt(&self) -> Duration {
-        if self.at == self.request.topic_data.len() {
+    fn quota_delay(&self) -> Duration {
+        if self.topic_index == self.request.topic_data.len() {
             return Duration::ZERO;
         }
         self.context
             .throttles
-            .produce_excess(&self.shared.frontend.quotas, self.shared.bytes)
+            .produce_excess(&self.appender.frontend.quotas, self.appender.bytes)
     }
 
     /// Appends batches until none is left, [`YIELD_AFTER_BYTES`] have been processed, or one must wait.
     fn append_some(&mut self) -> Step {
-        let mut work = 0;
-        while let Some(topic) = self.request.topic_data.get_mut(self.at) {
-            let entry = self.shared.topic(topic);
-            let responses = &mut self.responses[self.at].partition_responses;
+        let mut processed_bytes = 0;
+        while let Some(topic) = self.request.topic_data.get_mut(self.topic_index) {
+            let entry = self.appender.topic(topic);
+            let responses = &mut self.responses[self.topic_index].partition_responses;
             for data in &mut topic.partition_data[responses.len()..] {
-                if work >= YIELD_AFTER_BYTES.get() {
+                if processed_bytes >= YIELD_AFTER_BYTES.get() {
                     return Step::Yield;
                 }
                 if !self.packer_wait.is_zero()
-                    && entry.is_ok_and(|it| self.shared.awaits_packer(it, data.index))
+                    && entry.is_ok_and(|entry| self.appender.awaits_packer(entry, data.index))
                 {
                     return Step::AwaitPacker;
                 }
                 if !std::mem::take(&mut self.is_next_recompressed)
                     && let Ok(entry) = entry
-                    && let Some(job) = self.shared.recompression(entry, data)
+                    && let Some(job) = self.appender.recompression(entry, data)
                 {
                     return Step::Recompress(Box::new(job));
                 }
-                let slot = (self.at, responses.len());
-                let undecided = &mut self.pending;
-                responses.push(
-                    self.shared
-                        .append_partition(slot, entry, data, undecided, &mut work),
-                );
-                self.shared.recompressed.set(None);
+                let slot = ResponseSlot {
+                    topic: self.topic_index,
+                    partition: responses.len(),
+                };
+                let pending = &mut self.pending;
+                responses.push(self.appender.append_partition(
+                    slot,
+                    entry,
+                    data,
+                    pending,
+                    &mut processed_bytes,
+                ));
+                self.appender.recompressed.set(None);
             }
-            self.at += 1;
+            self.topic_index += 1;
         }
-        if work < YIELD_AFTER_BYTES.get() {
+        if processed_bytes < YIELD_AFTER_BYTES.get() {
             Step::Done
         } else {
             Step::Yield
@@ -237,7 +260,7 @@ impl<'a> Produce<'a> {
     /// Returns the reply, which is delayed until outstanding acknowledgements arrive. Every batch
     /// must have been appended or rejected.
     fn into_reply(self) -> Reply {
-        let (broker, context) = (self.shared.broker, self.context);
+        let (broker, context) = (self.appender.broker, self.context);
         if self.request.acks == 0 {
             // With acks=0 there is no response: an error is signalled by closing the connection.
             let mut partitions = self
@@ -251,9 +274,9 @@ impl<'a> Produce<'a> {
                 Reply::NoResponse
             };
         }
-        let undecided = self.pending;
+        let pending = self.pending;
         let mut response = ProduceResponse::default().with_responses(self.responses);
-        if undecided.acks.is_empty() && undecided.unconfirmed_errors.is_empty() {
+        if pending.acks.is_empty() && pending.unconfirmed_errors.is_empty() {
             crate::leader_hints::add_produce_leader_hints(
                 broker,
                 context.listener,
@@ -268,12 +291,12 @@ impl<'a> Produce<'a> {
         let (broker, header) = (Arc::clone(broker), context.header.clone());
         let listener = Arc::clone(context.listener);
         Reply::Later(Box::pin(async move {
-            await_acks(&broker, &listener, &header, response, undecided, deadline).await
+            await_acks(&broker, &listener, &header, response, pending, deadline).await
         }))
     }
 }
 
-impl Shared<'_> {
+impl BatchAppender<'_> {
     /// Looks up `topic`, if the client may write to it.
     fn topic(&self, topic: &TopicProduceData) -> Result<&Arc<TopicEntry>, ResponseError> {
         let access = self.context.access;
@@ -288,19 +311,19 @@ impl Shared<'_> {
         }
     }
 
-    /// Appends the batch in `data` and returns its partition response. `slot` is the topic and
-    /// partition index within the response. Adds the number of record bytes processed to `work`.
+    /// Appends the batch in `data` and returns its partition response. Adds the number of record bytes
+    /// processed to `processed_bytes`.
     fn append_partition(
         &self,
-        slot: (usize, usize),
+        slot: ResponseSlot,
         entry: Result<&Arc<TopicEntry>, ResponseError>,
         data: &mut PartitionProduceData,
-        undecided: &mut PendingResponses,
-        work: &mut usize,
+        pending: &mut PendingResponses,
+        processed_bytes: &mut usize,
     ) -> PartitionProduceResponse {
-        let (topic, partition) = slot;
+        let ResponseSlot { topic, partition } = slot;
         let appended = match entry {
-            Ok(entry) => self.append(entry, data.index, data.records.take(), work),
+            Ok(entry) => self.append(entry, data.index, data.records.take(), processed_bytes),
             Err(error) => Err(BatchRejection::from(error)),
         };
         match appended {
@@ -313,7 +336,7 @@ impl Shared<'_> {
                 }
                 let response = accepted(self.version, data.index, &appended);
                 if let Ack::Wait(ack) = appended.ack {
-                    undecided.acks.push(PendingAck {
+                    pending.acks.push(PendingAck {
                         topic,
                         partition,
                         ack,
@@ -325,7 +348,7 @@ impl Shared<'_> {
                 if let (ResponseError::OutOfOrderSequenceNumber, Ok(entry)) = (why.error, entry)
                     && !self.broker.is_alone()
                 {
-                    undecided.unconfirmed_errors.push(UnconfirmedError {
+                    pending.unconfirmed_errors.push(UnconfirmedError {
                         topic,
                         partition,
                         key: TopicIdPartition::new(entry.id, data.index.cast_unsigned()),

@@ -133,7 +133,7 @@ impl<S: Service> Shard<S> {
                 max_bytes: READ_BYTES.get(),
                 at_least_one: true,
                 encoded: None,
-                stall: false,
+                may_block: false,
             };
             let read = partition.leader_reader(None).read_with_prefetch(
                 from,

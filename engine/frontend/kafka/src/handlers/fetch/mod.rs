@@ -1,4 +1,7 @@
-//! Fetch: reads, long polling and incremental fetch sessions (KIP-227).
+//! Fetch: reads, long polling and incremental fetch sessions (KIP-227). Kafka: `handleFetchRequest`.
+//!
+//! [`handle`] resolves the session's partitions, `read` reads them or waits as a delayed fetch, and
+//! `response` builds the response. Only consumers are served: followers use the peer protocol.
 
 mod access;
 mod partition_reader;
@@ -59,7 +62,7 @@ pub(crate) async fn handle(
     plant!("session-forgets-by-name" => let forgotten = forgotten_partitions(&request, version.min(12)));
     let (quotas, throttles) = (&*frontend.quotas, context.throttles);
     let allowance = throttles.fetch_allowance(quotas, context.quota_client());
-    let at = match request.session_epoch {
+    let session_id_and_epoch = match request.session_epoch {
         // A throttled full fetch creates no session: clients repeat it as a full fetch. Nor does a
         // client that may read none of the partitions take a place in the cache.
         0 if allowance == 0 || !access::may_read_any(broker, context.access, &asked) => {
@@ -67,53 +70,53 @@ pub(crate) async fn handle(
         }
         epoch => (request.session_id, epoch),
     };
-    let begin = {
+    let fetch_context = {
         let draw = runtime.draw("fetch-session");
         let mut sessions = frontend.sessions();
-        let begin = sessions.begin(
+        let fetch_context = sessions.begin(
             context.principal(),
-            at,
+            session_id_and_epoch,
             &asked,
             &forgotten,
             runtime.mono(),
             draw,
         );
         frontend.report(sessions.limited.take());
-        begin
+        fetch_context
     };
-    let begin = match begin {
-        Ok(begin) => begin,
+    let fetch_context = match fetch_context {
+        Ok(fetch_context) => fetch_context,
         Err(error) => return reject(broker, context, error),
     };
     if allowance == 0 {
         // The session has taken the request's changes, and records nothing as sent (KIP-219).
         let response = FetchResponse::default()
-            .with_session_id(begin.id())
+            .with_session_id(fetch_context.id())
             .with_throttle_time_ms(throttle_time_ms(throttles.mute_time(quotas)));
         return crate::dispatch::encoded(broker, context.header, &response);
     }
-    let plan = match plan(frontend, begin, asked) {
-        Ok(plan) => plan,
+    let partitions = match partitions_to_read(frontend, fetch_context, asked) {
+        Ok(partitions) => partitions,
         Err(error) => return reject(broker, context, error),
     };
-    plant!("session-forgets-epoch" => let plan = without_session_epochs(plan, begin));
-    if matches!(begin, FetchContext::Incremental { .. }) {
+    plant!("session-forgets-epoch" => let partitions = without_session_epochs(partitions, fetch_context));
+    if matches!(fetch_context, FetchContext::Incremental { .. }) {
         // The partitions of the session are not in the request.
-        context.memory.add(plan.len() * ELEMENT_BYTES);
+        context.memory.add(partitions.len() * ELEMENT_BYTES);
     }
-    // Each also has a waiter in its partition, and a part of the response.
+    // Each partition also needs a delayed fetch registration and an entry in the response.
     context
         .memory
-        .add(plan.len() * (ELEMENT_BYTES + ELEMENT_BYTES / 2));
-    let answer_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
-    let answer_bytes_max = answer_bytes_max.unwrap_or(usize::MAX).min(allowance);
+        .add(partitions.len() * (ELEMENT_BYTES + ELEMENT_BYTES / 2));
+    let response_bytes_max = usize::try_from(broker.settings().fetch_bytes_max);
+    let response_bytes_max = response_bytes_max.unwrap_or(usize::MAX).min(allowance);
     let is_follower = access::is_follower(&request);
     // The partitions of a session are checked in every request, so a revocation applies at once.
     let is_checked = access::is_checked(context.access, &request);
-    let mut plan = resolve_all(&broker.catalog(), plan);
+    let mut targets = resolve_all(&broker.catalog(), partitions);
     if is_checked {
         let mut reader = ReadAccess::new(broker, context.access);
-        for target in &mut plan {
+        for target in &mut targets {
             if let Err(error) = reader.check(&target.key, is_follower) {
                 target.partition = Err(error);
             }
@@ -121,7 +124,7 @@ pub(crate) async fn handle(
     }
     let bytes_max = usize::try_from(request.max_bytes)
         .unwrap_or(0)
-        .min(answer_bytes_max);
+        .min(response_bytes_max);
     let fetch = Fetch {
         frontend,
         broker,
@@ -130,7 +133,7 @@ pub(crate) async fn handle(
         peer: context.peer,
         listener: context.listener,
         version,
-        plan,
+        targets,
         isolation: match request.isolation_level {
             1 => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
@@ -145,14 +148,19 @@ pub(crate) async fn handle(
         is_follower,
     };
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    // Records that are written after the login has expired need a new login.
+    // The wait ends with the SASL session, so that no later record is returned without a new login.
     let wait = (context.login_end).map_or(wait, |end| wait.min(end.saturating_sub(runtime.mono())));
     let mut found = fetch.read_or_wait(wait).await;
     fetch.lower_log_starts(&mut found);
     if is_checked && !wait.is_zero() {
         // The client chooses how long it waits, and may have lost its right meanwhile.
         let mut reader = ReadAccess::new(broker, context.access);
-        for (target, found) in fetch.plan.iter().zip(&mut found).filter(|it| it.1.len > 0) {
+        for (target, found) in fetch
+            .targets
+            .iter()
+            .zip(&mut found)
+            .filter(|(_, found)| found.len > 0)
+        {
             if let Err(error) = reader.check(&target.key, is_follower) {
                 *found = ReadResult::failed(error);
             }
@@ -165,7 +173,7 @@ pub(crate) async fn handle(
         }
     }
     fetch.observe(context, &found);
-    match fetch.build_response(begin, found) {
+    match fetch.build_response(fetch_context, found) {
         Ok((mut response, records)) => {
             unknown.add_to(&mut response);
             let len = records.iter().map(Records::len).sum();
@@ -244,12 +252,12 @@ fn forgotten_partitions(request: &FetchRequest, version: i16) -> Vec<Key> {
 
 /// Returns the partitions to read: all in the fetch session or, without a session, those in the
 /// request.
-fn plan(
+fn partitions_to_read(
     frontend: &Arc<KafkaFrontend>,
-    begin: FetchContext,
+    fetch_context: FetchContext,
     asked: Vec<(Key, FetchParams)>,
 ) -> Result<Vec<(Key, FetchParams)>, SessionError> {
-    match frontend.sessions().session(begin)? {
+    match frontend.sessions().session(fetch_context)? {
         Some(session) => Ok(session
             .partitions()
             .map(|(key, asked)| (key.clone(), *asked))
@@ -263,9 +271,9 @@ fn plan(
 fn deduplicate(mut requested: Vec<(Key, FetchParams)>) -> Vec<(Key, FetchParams)> {
     if requested.len() > 1 {
         let mut seen = BTreeSet::new();
-        let update: Vec<bool> = requested.iter().map(|(key, _)| seen.insert(key)).collect();
-        let mut update = update.into_iter();
-        requested.retain(|_| update.next() == Some(true));
+        let is_first: Vec<bool> = requested.iter().map(|(key, _)| seen.insert(key)).collect();
+        let mut is_first = is_first.into_iter();
+        requested.retain(|_| is_first.next() == Some(true));
     }
     requested
 }
@@ -278,9 +286,9 @@ struct FetchTarget {
 }
 
 /// Looks up the partitions to read. As in Kafka, those that do not exist come last.
-fn resolve_all(catalog: &Catalog, plan: Vec<(Key, FetchParams)>) -> Vec<FetchTarget> {
+fn resolve_all(catalog: &Catalog, partitions: Vec<(Key, FetchParams)>) -> Vec<FetchTarget> {
     let resolve = |(key, asked)| FetchTarget::resolve(catalog, key, asked);
-    let mut targets: Vec<_> = plan.into_iter().map(resolve).collect();
+    let mut targets: Vec<_> = partitions.into_iter().map(resolve).collect();
     if targets.iter().any(FetchTarget::is_unknown) {
         targets.sort_by_key(FetchTarget::is_unknown);
     }
@@ -352,6 +360,7 @@ impl FetchTarget {
     }
 }
 
+/// One Fetch request, with its partitions resolved.
 struct Fetch<'a> {
     frontend: &'a KafkaFrontend,
     broker: &'a Arc<Broker>,
@@ -360,7 +369,7 @@ struct Fetch<'a> {
     peer: SocketAddr,
     listener: &'a str,
     version: i16,
-    plan: Vec<FetchTarget>,
+    targets: Vec<FetchTarget>,
     isolation: Isolation,
     bytes_min: usize,
     bytes_max: usize,
@@ -368,19 +377,21 @@ struct Fetch<'a> {
     records_max: Option<u64>,
     /// The live brokers in the consumer's rack; empty if this broker is in that rack.
     rack_brokers: Vec<BrokerId>,
+    /// The request has a replica id. It gets NOT_LEADER_OR_FOLLOWER, because Highwater's followers
+    /// do not use Kafka's Fetch.
     is_follower: bool,
 }
 
 /// Planted bug: an incremental fetch loses the leader epochs that its session stores.
 #[cfg(debug_assertions)]
 fn without_session_epochs(
-    mut plan: Vec<(Key, FetchParams)>,
-    begin: FetchContext,
+    mut partitions: Vec<(Key, FetchParams)>,
+    fetch_context: FetchContext,
 ) -> Vec<(Key, FetchParams)> {
-    if matches!(begin, FetchContext::Incremental { .. }) {
-        for (_, params) in &mut plan {
+    if matches!(fetch_context, FetchContext::Incremental { .. }) {
+        for (_, params) in &mut partitions {
             params.current_epoch = -1;
         }
     }
-    plan
+    partitions
 }

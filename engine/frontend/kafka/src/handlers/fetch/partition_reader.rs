@@ -45,7 +45,7 @@ impl PartitionReader {
             peer: context.peer,
             listener: context.listener,
             version: VERSION,
-            plan: vec![FetchTarget::resolve(
+            targets: vec![FetchTarget::resolve(
                 &frontend.broker.catalog(),
                 key,
                 params,

@@ -10,13 +10,13 @@ use bytes::{Bytes, BytesMut};
 use highwater_broker::{Reservation, Tiers};
 use highwater_log::{EncodedBatch, ReadError};
 use highwater_partition::{
-    DelayedFetch, EncodedOptions, Fetching, Lookup, OffsetError, Offsets, Partition, ReadBudget,
-    Readable,
+    DelayedFetch, EncodedOptions, Lookup, OffsetError, Offsets, PageCacheLoad, Partition,
+    ReadBudget, Readable,
 };
 use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
 use highwater_record::Corrupt;
 use highwater_runtime::task::{select_biased, timeout};
-use highwater_types::{LeaderEpoch, Offset, plant};
+use highwater_types::{EpochEnd, LeaderEpoch, Offset, plant};
 
 use super::stored::StoredRead;
 use super::tiered;
@@ -40,33 +40,39 @@ impl Fetch<'_> {
     /// elapses. Kafka: DelayedFetch.
     pub(super) async fn read_or_wait(&self, wait: Duration) -> Vec<ReadResult> {
         let runtime = self.broker.runtime();
-        let knows_more = || self.plan.iter().any(FetchTarget::client_has_newer_epoch);
+        let is_metadata_stale = || self.targets.iter().any(FetchTarget::client_has_newer_epoch);
         let deadline = runtime.mono() + wait;
         // Without a lease no metadata is expected, and `error_result` redirects the client.
         self.broker
-            .catch_up(|| knows_more() && !self.broker.lease_expired())
+            .catch_up(|| is_metadata_stale() && !self.broker.lease_expired())
             .await;
         let mut failed = BTreeSet::new();
         loop {
             let mut found = self.read().await;
             tiered::keep_errors(&mut found, &mut failed);
             let bytes: usize = found.iter().map(|found| found.len).sum();
-            let urgent = found.iter().any(|one| {
-                (one.error.is_some() && one.transient_offsets.is_none())
-                    || one.diverging.is_some()
-                    || one.preferred.is_some()
+            let has_error_or_redirect = found.iter().any(|found| {
+                (found.error.is_some() && found.transient_offsets.is_none())
+                    || found.diverging.is_some()
+                    || found.preferred.is_some()
             });
             let left = deadline.saturating_sub(runtime.mono());
             // Simulates a response that is sent before `min_bytes` or the deadline is reached.
             let is_early = runtime.buggify("fetch.early-response");
             plant!("min-bytes-ignored" => let is_early = is_early || bytes > 0);
-            let is_loading = bytes == 0 && found.iter().any(|it| it.loading.is_some());
+            let is_loading = bytes == 0 && found.iter().any(|found| found.loading.is_some());
             let is_due = bytes >= self.bytes_min && !is_loading
                 || left.is_zero()
                 || is_early
-                || found.iter().any(|it| it.tiered_len > 0 && it.len > 0)
+                || found
+                    .iter()
+                    .any(|found| found.tiered_len > 0 && found.len > 0)
                 || bytes > 0 && self.lacks_memory(&found);
-            if is_due || urgent || found.is_empty() || self.reads_older_segment(&found) {
+            if is_due
+                || has_error_or_redirect
+                || found.is_empty()
+                || self.reads_older_segment(&found)
+            {
                 if left.is_zero() {
                     self.redirect_if_lease_expired(&mut found);
                 }
@@ -74,11 +80,11 @@ impl Fetch<'_> {
             }
             let waiter = DelayedFetch::new((self.bytes_min - bytes) as u64);
             let parked: Vec<_> = self
-                .plan
+                .targets
                 .iter()
                 .zip(&found)
-                .filter_map(|(planned, found)| {
-                    let partition = planned.partition.as_ref().ok()?;
+                .filter_map(|(target, found)| {
+                    let partition = target.partition.as_ref().ok()?;
                     let seen = found
                         .offsets
                         .as_ref()
@@ -87,7 +93,10 @@ impl Fetch<'_> {
                     Some(partition.park(&waiter, self.isolation, seen))
                 })
                 .collect();
-            let loads: Vec<_> = found.into_iter().filter_map(|it| it.loading).collect();
+            let loads: Vec<_> = found
+                .into_iter()
+                .filter_map(|found| found.loading)
+                .collect();
             // After a wakeup or a timeout alike, the next iteration reads whatever is available.
             let _ = timeout(
                 runtime,
@@ -102,7 +111,7 @@ impl Fetch<'_> {
     /// Whether records were left out while memory for responses is scarce. Waiting would not add
     /// them, and would let the largest holder of that memory slow down other users' consumers.
     fn lacks_memory(&self, found: &[ReadResult]) -> bool {
-        found.iter().any(|it| it.is_short)
+        found.iter().any(|found| found.is_short)
             && self.broker.response_memory().room(self.holder.principal()) < self.bytes_max
     }
 
@@ -110,17 +119,17 @@ impl Fetch<'_> {
     /// from the log covers one segment, so waiting would add nothing to it. As in Kafka, a lagging
     /// consumer then gets its response at once, even below `min_bytes`.
     fn reads_older_segment(&self, found: &[ReadResult]) -> bool {
-        let is_older = |(planned, found): (&FetchTarget, &ReadResult)| {
+        let is_older = |(target, found): (&FetchTarget, &ReadResult)| {
             let (Ok(partition), Some(offsets), 1..) =
-                (&planned.partition, &found.offsets, found.len)
+                (&target.partition, &found.offsets, found.len)
             else {
                 return false;
             };
-            let from = Offset::from_wire(planned.params.fetch_offset).unwrap_or(Offset::ZERO);
+            let from = Offset::from_wire(target.params.fetch_offset).unwrap_or(Offset::ZERO);
             partition.with_log(|log| log.local().segment_end(from)) < self.isolation.limit(offsets)
         };
         plant!("waits-at-segment-end" => return false);
-        self.plan.iter().zip(found).any(is_older)
+        self.targets.iter().zip(found).any(is_older)
     }
 
     /// For 5 s after the lease expires, an empty long poll returns NOT_LEADER_OR_FOLLOWER if
@@ -130,9 +139,9 @@ impl Fetch<'_> {
         if !self.broker.in_failover_window() {
             return;
         }
-        for (planned, found) in self.plan.iter().zip(found) {
+        for (target, found) in self.targets.iter().zip(found) {
             let is_empty = found.error.is_none() && found.len == 0;
-            let partition = planned.partition.as_ref();
+            let partition = target.partition.as_ref();
             if is_empty
                 && partition.is_ok_and(|partition| partition.membership().has_other_isr_members)
             {
@@ -147,61 +156,64 @@ impl Fetch<'_> {
     pub(super) async fn read(&self) -> Vec<ReadResult> {
         let (memory, principal) = (self.broker.response_memory(), self.holder.principal());
         let mut left = self.bytes_max.min(memory.room(principal));
-        let mut results = Vec::with_capacity(self.plan.len());
+        let mut results = Vec::with_capacity(self.targets.len());
         let (mut loads, mut prefetched_end) = (BTreeMap::new(), 0);
-        let mut loadable = self.frontend.loaded_bytes_max;
-        let (mut none_yet, mut work) = (true, 0);
+        let mut disk_bytes_left = self.frontend.loaded_bytes_max;
+        let (mut is_response_empty, mut bytes_since_yield) = (true, 0);
         let mut tiered_len = 0;
-        // Updated before each await, so that concurrent fetches do not claim the same room.
+        // Updated before each await, so that concurrent fetches do not count on the same free memory.
         let (mut reservation, mut len) = (Reservation::default(), 0);
-        for (at, planned) in self.plan.iter().enumerate() {
-            if work >= WINDOW_BYTES {
-                work = 0;
+        for (at, target) in self.targets.iter().enumerate() {
+            if bytes_since_yield >= WINDOW_BYTES {
+                bytes_since_yield = 0;
                 memory.fetch.resize(&mut reservation, self.holder, len);
                 self.broker.runtime().yield_to_io().await;
                 left = left.min(memory.room(principal));
             }
-            let mut load: Option<Fetching> = loads.remove(&at).filter(|_| left > 0);
-            let mut stall;
+            let mut load: Option<PageCacheLoad> = loads.remove(&at).filter(|_| left > 0);
+            let mut may_block;
             let found = loop {
-                stall = load.is_some();
+                may_block = load.is_some();
                 if let Some(load) = load {
                     memory.fetch.resize(&mut reservation, self.holder, len);
                     if let Err(error) = load.await {
-                        self.broker.log_corrupt(&planned.label(), &error);
-                        planned.request_scrub();
+                        self.broker.log_corrupt(&target.label(), &error);
+                        target.request_scrub();
                         break ReadResult::failed(ResponseError::KafkaStorageError);
                     }
                     left = left.min(memory.room(principal));
                 }
-                let at_least_one = none_yet && memory.allows_oversize(principal);
-                let mut found = self.read_one(planned, left, at_least_one, stall, tiered_len);
-                load = found.fetching.take();
+                let at_least_one = is_response_empty && memory.allows_oversize(principal);
+                let mut found =
+                    self.read_partition(target, left, at_least_one, may_block, tiered_len);
+                load = found.page_cache_load.take();
                 if load.is_none() {
                     break found;
                 }
                 if at >= prefetched_end {
-                    let left = left.min(loadable).saturating_sub(found.len);
+                    let left = left.min(disk_bytes_left).saturating_sub(found.len);
                     prefetched_end = self.prefetch(at + 1, left, &mut loads);
                 }
             };
             // A load counts even if its first batch did not fit. Otherwise the rest of the budget
             // would make every further partition load bytes that are not sent.
             let spent = match found.len {
-                0 if stall && !none_yet => usize::try_from(planned.params.max_bytes).unwrap_or(0),
+                0 if may_block && !is_response_empty => {
+                    usize::try_from(target.params.max_bytes).unwrap_or(0)
+                }
                 len => len,
             };
-            loadable = loadable.saturating_sub(if stall { spent } else { 0 });
-            left = if loadable == 0 {
+            disk_bytes_left = disk_bytes_left.saturating_sub(if may_block { spent } else { 0 });
+            left = if disk_bytes_left == 0 {
                 0
             } else {
                 left.saturating_sub(spent)
             };
-            none_yet &= found.len == 0;
+            is_response_empty &= found.len == 0;
             len += found.len.saturating_sub(found.records.remainder_len());
             tiered_len += found.tiered_len;
             // Parsing the batch headers of a remainder costs a fraction of encoding it.
-            work += found.records.encoded_len() + found.records.remainder_len() / 8;
+            bytes_since_yield += found.records.encoded_len() + found.records.remainder_len() / 8;
             results.push(found);
         }
         results
@@ -213,16 +225,16 @@ impl Fetch<'_> {
         &self,
         start: usize,
         mut left: usize,
-        loads: &mut BTreeMap<usize, Fetching>,
+        loads: &mut BTreeMap<usize, PageCacheLoad>,
     ) -> usize {
-        for (at, planned) in self.plan.iter().enumerate().skip(start) {
+        for (at, target) in self.targets.iter().enumerate().skip(start) {
             if left == 0 || loads.len() >= LOADS_MAX {
                 return at;
             }
-            let params = &planned.params;
+            let params = &target.params;
             let max_bytes = usize::try_from(params.max_bytes).unwrap_or(0).min(left);
             let fence = LeaderEpoch::from_wire(params.current_epoch);
-            if let Ok(partition) = &planned.partition
+            if let Ok(partition) = &target.partition
                 && let Some(from) = Offset::from_wire(params.fetch_offset)
                 && let Some(load) = partition
                     .replica_reader(fence)
@@ -232,7 +244,7 @@ impl Fetch<'_> {
                 left -= max_bytes;
             }
         }
-        self.plan.len()
+        self.targets.len()
     }
 
     fn budget(&self, max_bytes: usize) -> ReadBudget {
@@ -243,26 +255,28 @@ impl Fetch<'_> {
                 min_bytes: self.bytes_min,
                 allows_zstd: self.version >= ZSTD_SINCE,
             }),
-            stall: false,
+            may_block: false,
         }
     }
 
-    fn read_one(
+    /// Reads up to `left` bytes of one partition, without waiting. `at_least_one` and `may_block` are
+    /// as in [`ReadBudget`]. Kafka: `ReplicaManager.readFromLog`.
+    fn read_partition(
         &self,
-        planned: &FetchTarget,
+        target: &FetchTarget,
         left: usize,
         at_least_one: bool,
-        stall: bool,
+        may_block: bool,
         tiered_len: usize,
     ) -> ReadResult {
-        let partition = match &planned.partition {
+        let partition = match &target.partition {
             Ok(partition) => partition,
             Err(error) => return ReadResult::failed(*error),
         };
         if self.is_follower {
             return ReadResult::failed(ResponseError::NotLeaderOrFollower);
         }
-        let requested = &planned.params;
+        let requested = &target.params;
         let fence = LeaderEpoch::from_wire(requested.current_epoch);
         let Some(from) = Offset::from_wire(requested.fetch_offset) else {
             return ReadResult::failed(ResponseError::OffsetOutOfRange);
@@ -292,7 +306,7 @@ impl Fetch<'_> {
         let max_bytes = usize::try_from(requested.max_bytes).unwrap_or(0).min(left);
         let budget = ReadBudget {
             at_least_one,
-            stall,
+            may_block,
             ..self.budget(max_bytes)
         };
         let failed = |error| match self.broker.tiers().redirect(
@@ -301,8 +315,8 @@ impl Fetch<'_> {
             error,
             Some(self.holder.principal()),
         ) {
-            Ok(tier) => self.read_tiered(planned, &tier, from, budget, tiered_len),
-            Err(error) => self.read_failed(planned, error),
+            Ok(tier) => self.read_tiered(target, &tier, from, budget, tiered_len),
+            Err(error) => self.read_failed(target, error),
         };
         let reader = if self.version >= ANY_REPLICA_SINCE {
             partition.replica_reader(fence)
@@ -310,25 +324,26 @@ impl Fetch<'_> {
             partition.leader_reader(fence)
         };
         match reader.read_unverified(from, budget, self.isolation) {
-            Ok(Lookup::Cold { fetching, offsets }) => ReadResult {
-                fetching: Some(fetching),
+            Ok(Lookup::Cold { load, offsets }) => ReadResult {
+                page_cache_load: Some(load),
                 // An estimate of the bytes this partition will return.
                 len: max_bytes,
                 ..ReadResult::empty(Some(offsets))
             },
             Ok(Lookup::Done(readable)) => self
-                .encode(planned, Some(partition), readable, from)
+                .encode(target, Some(partition), readable, from)
                 .unwrap_or_else(|corrupt| {
+                    // Only a verifying read makes the partition report the corruption and repair it.
                     let budget = ReadBudget {
-                        stall: true,
+                        may_block: true,
                         ..budget
                     };
                     match reader.read(from, budget, self.isolation) {
                         Err(error) => failed(error),
                         Ok(_) => {
-                            self.broker.log_corrupt(&planned.label(), &corrupt);
-                            planned.request_scrub();
-                            ReadResult::failed(planned.corruption_error())
+                            self.broker.log_corrupt(&target.label(), &corrupt);
+                            target.request_scrub();
+                            ReadResult::failed(target.corruption_error())
                         }
                     }
                 }),
@@ -339,7 +354,7 @@ impl Fetch<'_> {
     /// Converts the batches that were read to v2 batches. Fails if the first one is corrupt.
     pub(super) fn encode(
         &self,
-        planned: &FetchTarget,
+        target: &FetchTarget,
         mut partition: Option<&Arc<Partition>>,
         mut readable: Readable,
         from: Offset,
@@ -359,7 +374,7 @@ impl Fetch<'_> {
                 records.encoded = original_parts(&batches);
                 (
                     records.len(),
-                    batches.last().map(|it| it.end_offset),
+                    batches.last().map(|batch| batch.end_offset),
                     offsets,
                     aborted,
                 )
@@ -371,7 +386,7 @@ impl Fetch<'_> {
                 aborted,
             } => {
                 if !bytes.is_empty() {
-                    let mut max_bytes = usize::try_from(planned.params.max_bytes).unwrap_or(0);
+                    let mut max_bytes = usize::try_from(target.params.max_bytes).unwrap_or(0);
                     max_bytes =
                         max_bytes.min(self.broker.response_memory().room(self.holder.principal()));
                     let read = StoredRead {
@@ -395,7 +410,7 @@ impl Fetch<'_> {
                     .last();
                 (
                     bytes.len(),
-                    last.map(|it| it.head.end_offset()),
+                    last.map(|batch| batch.head.end_offset()),
                     offsets,
                     aborted,
                 )
@@ -410,11 +425,11 @@ impl Fetch<'_> {
         })
     }
 
-    fn read_failed(&self, planned: &FetchTarget, error: OffsetError) -> ReadResult {
+    fn read_failed(&self, target: &FetchTarget, error: OffsetError) -> ReadResult {
         if let OffsetError::Log(error) | OffsetError::Corrupt(error) = &error
             && !matches!(error, ReadError::OutOfRange { .. })
         {
-            self.broker.log_corrupt(&planned.label(), error);
+            self.broker.log_corrupt(&target.label(), error);
         }
         self.error_result(error)
     }
@@ -439,7 +454,7 @@ fn diverging(
     partition: &Partition,
     asked: &FetchParams,
     from: Offset,
-) -> Result<Option<(LeaderEpoch, Offset)>, OffsetError> {
+) -> Result<Option<EpochEnd>, OffsetError> {
     let Some(last) = LeaderEpoch::from_wire(asked.last_fetched_epoch) else {
         return Ok(None);
     };
@@ -452,9 +467,9 @@ fn diverging(
             end,
         });
     };
-    let parts = end.epoch < last || end.end_offset < from;
-    plant!("diverges-at-epoch-end" => let parts = parts || end.end_offset == from);
-    Ok(parts.then_some((end.epoch, end.end_offset)))
+    let diverges = end.epoch < last || end.end_offset < from;
+    plant!("diverges-at-epoch-end" => let diverges = diverges || end.end_offset == from);
+    Ok(diverges.then_some(end))
 }
 
 /// Returns each batch in two parts: a copy of its header, patched with the base
@@ -462,10 +477,10 @@ fn diverging(
 fn original_parts(batches: &[EncodedBatch]) -> Vec<Bytes> {
     let mut headers = BytesMut::with_capacity(batches.len() * HEADER_BYTES);
     let mut parts = Vec::with_capacity(2 * batches.len());
-    for kept in batches {
-        headers.extend_from_slice(&kept.wire[..HEADER_BYTES]);
-        batch::original::patch(&mut headers, kept.base_offset, kept.epoch);
-        parts.extend([headers.split().freeze(), kept.wire.slice(HEADER_BYTES..)]);
+    for encoded in batches {
+        headers.extend_from_slice(&encoded.wire[..HEADER_BYTES]);
+        batch::original::patch(&mut headers, encoded.base_offset, encoded.epoch);
+        parts.extend([headers.split().freeze(), encoded.wire.slice(HEADER_BYTES..)]);
     }
     parts
 }

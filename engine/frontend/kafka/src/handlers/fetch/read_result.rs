@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use highwater_broker::Loading;
 use highwater_log::AbortedTransaction;
-use highwater_partition::{Fetching, OffsetError, Offsets};
-use highwater_types::{BrokerId, LeaderEpoch, Offset};
+use highwater_partition::{OffsetError, Offsets, PageCacheLoad};
+use highwater_types::{BrokerId, EpochEnd};
 
 use super::stored::Remainder;
 use crate::error_code::{ResponseError, WireCode};
@@ -19,14 +19,15 @@ pub(crate) struct ReadResult {
     /// False on a follower that cannot tell where the tier starts.
     pub(super) is_log_start_known: bool,
     pub(crate) error: Option<ResponseError>,
-    pub(super) diverging: Option<(LeaderEpoch, Offset)>,
+    /// Where the consumer's last fetched epoch ends in this log, if the consumer has read past that.
+    pub(super) diverging: Option<EpochEnd>,
     /// The preferred read replica that the consumer should fetch from instead (KIP-392).
     pub(super) preferred: Option<BrokerId>,
     pub(crate) records: Records,
     /// With `read_committed`, the aborted transactions that overlap the records.
     pub(crate) aborted: Vec<AbortedTransaction>,
     /// Set if the bytes are not in the page cache. The fetch awaits this load before it responds.
-    pub(super) fetching: Option<Fetching>,
+    pub(super) page_cache_load: Option<PageCacheLoad>,
     /// Set while tiered records are loading. The fetch may respond without them.
     pub(crate) loading: Option<Loading>,
     /// The bytes that were read or requested from the tier.
@@ -49,7 +50,7 @@ impl ReadResult {
             preferred: None,
             records: Records::default(),
             aborted: Vec::new(),
-            fetching: None,
+            page_cache_load: None,
             loading: None,
             tiered_len: 0,
             len: 0,
@@ -71,13 +72,13 @@ impl ReadResult {
     }
 
     pub(super) fn from_offset_error(error: &OffsetError) -> Self {
-        let unproven = match error {
+        let transient_offsets = match error {
             OffsetError::HighWatermarkUnknown(offsets)
             | OffsetError::DeletedOnLeaderOnly(offsets) => Some(*offsets),
             _ => None,
         };
         Self {
-            transient_offsets: unproven,
+            transient_offsets,
             ..Self::failed(error.wire())
         }
     }

@@ -28,12 +28,12 @@ impl Fetch<'_> {
         let session_id = if self.version >= 7 { begin.id() } else { 0 };
         let mut response = FetchResponse::default().with_session_id(session_id);
         let mut records = Vec::new();
-        for ((planned, found), reported) in self.plan.iter().zip(found).zip(reported) {
+        for ((target, found), reported) in self.targets.iter().zip(found).zip(reported) {
             if reported {
                 push(
                     &mut response,
-                    &planned.key,
-                    self.partition_data(planned, &found),
+                    &target.key,
+                    self.partition_data(target, &found),
                 );
                 records.push(found.records);
             }
@@ -50,7 +50,7 @@ impl Fetch<'_> {
     /// Reports the records in `found` to the timeline of a simulated run.
     pub(super) fn observe(&self, context: &Context<'_>, found: &[ReadResult]) {
         let is_committed = self.isolation == Isolation::ReadCommitted;
-        for (target, found) in self.plan.iter().zip(found).filter(|it| it.1.len > 0) {
+        for (target, found) in self.targets.iter().zip(found).filter(|it| it.1.len > 0) {
             let Ok(partition) = &target.partition else {
                 continue;
             };
@@ -110,7 +110,7 @@ impl Fetch<'_> {
         if is_incremental {
             self.broker.runtime().mark("fetch.session");
         }
-        let reported = self.plan.iter().zip(found).map(|(planned, found)| {
+        let reported = self.targets.iter().zip(found).map(|(target, found)| {
             let sent = found.offsets.map(|offsets| SentOffsets {
                 high_watermark: offsets.high_watermark.wire(),
                 last_stable: offsets.last_stable.wire(),
@@ -120,18 +120,18 @@ impl Fetch<'_> {
                 || found.error.is_some()
                 || found.diverging.is_some()
                 || found.preferred.is_some()
-                || sent.is_none_or(|sent| session.has_changed(&planned.key, sent));
+                || sent.is_none_or(|sent| session.has_changed(&target.key, sent));
             if update || !is_incremental {
                 let sent = sent.filter(|_| found.error.is_none());
-                session.record_sent(&planned.key, sent, found.len > 0);
+                session.record_sent(&target.key, sent, found.len > 0);
             }
             update || !is_incremental
         });
         Ok(reported.collect())
     }
 
-    fn partition_data(&self, planned: &FetchTarget, found: &ReadResult) -> PartitionData {
-        let mut data = without_offsets(&planned.key);
+    fn partition_data(&self, target: &FetchTarget, found: &ReadResult) -> PartitionData {
+        let mut data = without_offsets(&target.key);
         data.aborted_transactions = match self.isolation {
             Isolation::ReadCommitted if found.error.is_none() => {
                 Some(found.aborted.iter().map(aborted_transaction).collect())
@@ -149,9 +149,9 @@ impl Fetch<'_> {
         if let Some(replica) = found.preferred {
             data.preferred_read_replica = BrokerId(replica.0.cast_signed());
         }
-        if let Some((epoch, end)) = found.diverging {
-            data.diverging_epoch.epoch = epoch.wire();
-            data.diverging_epoch.end_offset = end.wire();
+        if let Some(diverging) = found.diverging {
+            data.diverging_epoch.epoch = diverging.epoch.wire();
+            data.diverging_epoch.end_offset = diverging.end_offset.wire();
         }
         data
     }

@@ -28,7 +28,7 @@ impl Fetch<'_> {
     /// Reads at `from`. `spent` is the [`ReadResult::tiered_len`] of the partitions before this one.
     pub(super) fn read_tiered(
         &self,
-        planned: &FetchTarget,
+        target: &FetchTarget,
         tier: &TierRead<'_>,
         from: Offset,
         budget: ReadBudget,
@@ -54,13 +54,13 @@ impl Fetch<'_> {
                 if self.isolation == Isolation::ReadUncommitted {
                     aborted.clear();
                 }
-                match self.encode(planned, None, readable, from) {
+                match self.encode(target, None, readable, from) {
                     Ok(result) => ReadResult {
                         tiered_len: result.len,
                         ..result
                     },
                     Err(corrupt) => {
-                        self.broker.log_corrupt(&planned.label(), &corrupt);
+                        self.broker.log_corrupt(&target.label(), &corrupt);
                         failed()
                     }
                 }
@@ -82,8 +82,8 @@ impl Fetch<'_> {
         // Tiering may have been enabled or disabled while the fetch waited.
         let catalog = self.broker.catalog();
         let tiers = self.broker.tiers();
-        for (planned, found) in self.plan.iter().zip(found) {
-            if let (Ok(partition), Some(offsets)) = (&planned.partition, &mut found.offsets)
+        for (target, found) in self.targets.iter().zip(found) {
+            if let (Ok(partition), Some(offsets)) = (&target.partition, &mut found.offsets)
                 && let Some(topic) = catalog.with_id(partition.key().topic)
                 && topic.settings.tiering.is_some()
             {

@@ -44,12 +44,12 @@ pub(super) async fn await_acks(
     listener: &str,
     header: &RequestHeader,
     mut response: ProduceResponse,
-    undecided: PendingResponses,
+    pending: PendingResponses,
     deadline: Duration,
 ) -> Reply {
     let runtime = broker.runtime();
     let confirm_deadline = deadline.max(runtime.mono() + TIMEOUT_MIN);
-    for unconfirmed in undecided.unconfirmed_errors {
+    for unconfirmed in pending.unconfirmed_errors {
         // Producers treat this error as fatal, so return it only after confirming leadership.
         let left = confirm_deadline.saturating_sub(runtime.mono());
         if timeout(runtime, left, broker.confirm_leadership(unconfirmed.key)).await != Some(true) {
@@ -69,7 +69,7 @@ pub(super) async fn await_acks(
         topic,
         partition,
         mut ack,
-    } in undecided.acks.into_iter().rev()
+    } in pending.acks.into_iter().rev()
     {
         let ack = match ack.try_recv().transpose() {
             None => timeout(runtime, deadline.saturating_sub(runtime.mono()), ack).await,

@@ -30,8 +30,8 @@ const INFLATED: Resource = Resource {
     limit: "inflated.batch.bytes.max",
 };
 
-/// State shared by all batches of one Produce request.
-pub(super) struct Shared<'a> {
+/// Validates and appends the batches of one Produce request.
+pub(super) struct BatchAppender<'a> {
     pub(super) frontend: &'a KafkaFrontend,
     pub(super) context: &'a Context<'a>,
     pub(super) broker: &'a Arc<Broker>,
@@ -51,15 +51,15 @@ pub(super) struct Shared<'a> {
     pub(super) recompressed: Cell<Option<Bytes>>,
 }
 
-impl Shared<'_> {
+impl BatchAppender<'_> {
     /// Decodes one batch outside the partition lock and appends it. Adds the number of record bytes
-    /// processed to `work`.
+    /// processed to `processed_bytes`.
     pub(super) fn append(
         &self,
         topic: &TopicEntry,
         index: i32,
         records: Option<Bytes>,
-        work: &mut usize,
+        processed_bytes: &mut usize,
     ) -> Result<Appended, BatchRejection> {
         let producer = records
             .as_ref()
@@ -70,7 +70,7 @@ impl Shared<'_> {
         {
             return Err(BatchRejection::new(error, FOREIGN_ID.to_owned()));
         }
-        let appended = self.append_at(topic, index, records.as_ref(), work);
+        let appended = self.resolve_and_append(topic, index, records.as_ref(), processed_bytes);
         if let Err(why) = &appended
             && let Some(producer) = producer
         {
@@ -87,16 +87,16 @@ impl Shared<'_> {
 
     /// Whether the batch for partition `index` of `topic` should wait until a segment is packed.
     pub(super) fn awaits_packer(&self, topic: &TopicEntry, index: i32) -> bool {
-        matches!(topic.partitions.get(index as usize), Some(HostedPartition::Online(it))
-            if awaits_packer(self.broker, it, &topic.settings))
+        matches!(topic.partitions.get(index as usize), Some(HostedPartition::Online(partition))
+            if awaits_packer(self.broker, partition, &topic.settings))
     }
 
-    fn append_at(
+    fn resolve_and_append(
         &self,
         topic: &TopicEntry,
         index: i32,
         records: Option<&Bytes>,
-        work: &mut usize,
+        processed_bytes: &mut usize,
     ) -> Result<Appended, BatchRejection> {
         let acks = self.acks?;
         if topic.internal {
@@ -127,7 +127,7 @@ impl Shared<'_> {
                 "the request has no record batch for this partition".to_owned(),
             )
         })?;
-        let appended = self.append_to(partition, topic, wire, acks, work);
+        let appended = self.validate_and_append(partition, topic, wire, acks, processed_bytes);
         if appended.is_err()
             && let Some(producer) = batch::producer_sequence(wire)
             && (self.context.access)
@@ -139,13 +139,14 @@ impl Shared<'_> {
         appended
     }
 
-    fn append_to(
+    /// Kafka: `LogValidator`, and the size checks of `UnifiedLog.append`.
+    fn validate_and_append(
         &self,
         partition: &Arc<Partition>,
         topic: &TopicEntry,
         wire: &Bytes,
         acks: Acks,
-        work: &mut usize,
+        processed_bytes: &mut usize,
     ) -> Result<Appended, BatchRejection> {
         if self.is_over_quota {
             let why =
@@ -161,7 +162,7 @@ impl Shared<'_> {
         let decoded = batch::decode(wire, &limits, &mut scratch);
         self.frontend.scratch.put(scratch);
         // It is unknown how much of an invalid batch was decompressed, so assume the maximum.
-        *work += match &decoded {
+        *processed_bytes += match &decoded {
             Ok(decoded) => decoded.batch.len(),
             Err(_) => limits.inflated_bytes_max,
         };
@@ -183,6 +184,8 @@ impl Shared<'_> {
             return Err(BatchRejection::new(ResponseError::RecordListTooLarge, why));
         }
         let codec = topic_codec(topic.settings.compression);
+        // Consumers may get the producer's own bytes from the tail cache only if validation changed
+        // nothing, and the topic asks for no other codec.
         let is_servable = decoded.is_original && codec.is_none_or(|codec| codec == decoded.codec);
         let is_cached = is_servable
             && self.broker.has_tail_cache()
@@ -295,9 +298,10 @@ fn limits(version: i16, settings: &TopicSettings, now_ms: i64) -> Limits {
             TimestampType::LogAppendTime => Timestamps::Append,
         },
         zstd: version >= 7,
-        // Kafka counts the size in the topic's codec, for which the packed size stands in.
+        // Kafka counts a batch's size after recompression to the topic's codec. With such a codec, the
+        // size of the packed segment is used instead of the size that the producer sent.
         stores_compressed_len: topic_codec(settings.compression)
-            .is_none_or(|it| it == batch::Codec::None),
+            .is_none_or(|codec| codec == batch::Codec::None),
     }
 }
 

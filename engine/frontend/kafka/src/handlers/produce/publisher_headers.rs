@@ -4,10 +4,10 @@ use highwater_metadata::acl::Operation;
 use highwater_record::{MqttFields, StagedBatch};
 use highwater_types::{TopicId, plant};
 
-use super::batch::Shared;
+use super::batch::BatchAppender;
 use crate::error_code::{BatchRejection, ResponseError};
 
-impl Shared<'_> {
+impl BatchAppender<'_> {
     /// Rejects `batch` if it has `mqtt.user` or `mqtt.client-id` and `topic` stores MQTT publishes,
     /// unless the client may mirror them. Other topics accept these headers, because Kafka Streams
     /// and Connect copy headers to their output. Takes a lock only if there is such a header.

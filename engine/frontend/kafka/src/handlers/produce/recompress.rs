@@ -11,7 +11,7 @@ use highwater_partition::batch_codec_of;
 use highwater_protocol_kafka::batch::{BatchHeader, Codec, Compressor, Scratch};
 use highwater_protocol_kafka::message::messages::produce_request::PartitionProduceData;
 
-use super::Shared;
+use super::BatchAppender;
 
 /// A batch with more bytes of records is left to the packer, which compresses it in pieces. This bounds the
 /// memory and the duration of a job.
@@ -23,7 +23,7 @@ pub(super) struct Recompression {
     compressor: Compressor,
 }
 
-impl Shared<'_> {
+impl BatchAppender<'_> {
     /// Returns the job for the batch in `data`, if consumers at the tail expect it in another codec.
     pub(super) fn recompression(
         &self,

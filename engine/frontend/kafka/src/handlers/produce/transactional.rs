@@ -9,7 +9,7 @@ use highwater_record::{BatchFacts, Producer};
 use highwater_runtime::task::timeout;
 use highwater_types::{ProducerIdAndEpoch, TopicIdPartition};
 
-use super::batch::Shared;
+use super::batch::BatchAppender;
 use crate::deadline::time_limit;
 use crate::error_code::{BatchRejection, ResponseError};
 use crate::transactions::{self, VerifyError};
@@ -22,7 +22,7 @@ const ADDS_SINCE: i16 = 12;
 
 type Pending = BTreeMap<TopicIdPartition, Verification>;
 
-impl Shared<'_> {
+impl BatchAppender<'_> {
     /// Returns the partitions to which `request` writes for the first time in its transaction, if
     /// there are any.
     pub(super) fn begin_verification(&mut self, request: &ProduceRequest) -> Option<Pending> {
