@@ -267,7 +267,7 @@ impl ReplicaState {
         let (reached, queue) = match acks {
             Acks::None => return Ack::Done,
             Acks::Leader => (
-                self.local_offsets().counted(self.config.fsync),
+                self.local_offsets().counted(self.config.commit_on()),
                 &mut self.delayed_produces.acks_leader,
             ),
             Acks::All => (

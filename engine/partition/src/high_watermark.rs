@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use highwater_replication::CommitOn;
 use highwater_types::{Offset, plant};
 
 use crate::replica_state::ReplicaState;
@@ -18,7 +19,8 @@ impl ReplicaState {
         let Role::Leading(leader_state) = &self.role else {
             return;
         };
-        let (fsync, min_isr) = (self.config.fsync, self.config.min_in_sync);
+        let commit_on = self.config.commit_on();
+        let (min_isr, lag_max) = (self.config.min_in_sync, self.config.lag_max);
         let now = if leader_state.is_sole_replica() {
             // The clock matters only where replicas may lag.
             Duration::ZERO
@@ -27,25 +29,19 @@ impl ReplicaState {
         };
         let own = self.local_offsets();
         plant!("min-isr-ignored" => let min_isr = 1);
-        let committed =
-            leader_state.compute_high_watermark(own, fsync, min_isr, (self.config.lag_max, now));
-        plant!("leader-commits-alone" => let committed = Some(own.counted(fsync)));
+        let committed = leader_state.compute_high_watermark(own, commit_on, min_isr, lag_max, now);
+        plant!("leader-commits-alone" => let committed = Some(own.counted(commit_on)));
         // Transaction markers wait for fsyncs whatever the durability.
-        let by_sync = true;
         let markers = &mut self.delayed_produces.markers;
         if !markers.is_empty()
-            && let Some(synced) = leader_state.compute_high_watermark(
-                own,
-                by_sync,
-                min_isr,
-                (self.config.lag_max, now),
-            )
+            && let Some(synced) =
+                leader_state.compute_high_watermark(own, CommitOn::Fsync, min_isr, lag_max, now)
         {
             markers.complete_through(synced, &Ok(()));
         }
         self.delayed_produces
             .acks_leader
-            .complete_through(own.counted(fsync), &Ok(()));
+            .complete_through(own.counted(commit_on), &Ok(()));
         if let Some(committed) = committed {
             self.set_high_watermark(committed);
         }

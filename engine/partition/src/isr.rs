@@ -56,15 +56,20 @@ impl Partition {
         }
         let (high_watermark, lag_max) = (state.offsets.high_watermark, state.config.lag_max);
         let leader_epoch = state.epoch;
-        let min_in_sync = state.config.min_in_sync;
+        let (min_in_sync, commit_on) = (state.config.min_in_sync, state.config.commit_on());
         let (partition_epoch, in_sync) = match &mut state.role {
             Role::Leading(leader_state) => {
                 plant!("slow-disk-stays-in-isr" => let degraded = &degraded[..0]);
                 leader_state.set_degraded(degraded.to_vec(), min_in_sync, lag_max, now);
-                let lag = (lag_max, now);
-                plant!("lag-time-in-seconds" => let lag = (1_000 * lag_max, now));
-                let proposed =
-                    leader_state.propose_isr(own, high_watermark, fsync, lag, may_join)?;
+                plant!("lag-time-in-seconds" => let lag_max = 1_000 * lag_max);
+                let proposed = leader_state.propose_isr(
+                    own,
+                    high_watermark,
+                    commit_on,
+                    lag_max,
+                    now,
+                    may_join,
+                )?;
                 plant!("pending-isr-ignored" => leader_state.on_rejected(now));
                 (leader_state.isr_state().epoch, proposed)
             }

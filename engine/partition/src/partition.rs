@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use highwater_journal::Journal;
 use highwater_log::{Log, LogCheckpoint, LogConfig, PageCacheTrust};
+use highwater_replication::CommitOn;
 use highwater_runtime::{Kv, Lock, Runtime};
 use highwater_types::{BrokerId, LeaderEpoch, TopicId, TopicIdPartition, TopicPartition};
 
@@ -46,6 +47,14 @@ pub struct PartitionConfig {
 }
 
 impl PartitionConfig {
+    pub(crate) fn commit_on(&self) -> CommitOn {
+        if self.fsync {
+            CommitOn::Fsync
+        } else {
+            CommitOn::Append
+        }
+    }
+
     /// The journal for new records. It is not worth a second write if nothing waits for the fsync.
     pub(crate) fn journal(&self) -> Option<&Journal> {
         self.group_commit

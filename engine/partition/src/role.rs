@@ -236,7 +236,8 @@ impl ReplicaState {
         let epoch_start = end;
         plant!("isr-expands-too-early" => let epoch_start = Offset::ZERO);
         let leader_state = LeaderState::new(
-            (self.me, self.incarnation),
+            self.me,
+            self.incarnation,
             isr_state(metadata),
             epoch_start,
             now,

@@ -47,6 +47,15 @@ pub struct IsrState {
     pub eligible: Vec<BrokerId>,
 }
 
+/// When a replica's copy of a record counts towards the high watermark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitOn {
+    /// Once it is in the page cache, as in Kafka (`durability=replicated`).
+    Append,
+    /// Once it is fsynced (`durability=fsync`, and transaction markers on every topic).
+    Fsync,
+}
+
 /// The offsets of one replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaOffsets {
@@ -59,10 +68,13 @@ pub struct ReplicaOffsets {
 }
 
 impl ReplicaOffsets {
-    /// The offset that counts towards the high watermark: `synced` if `by_sync`, otherwise `end`.
+    /// The offset that counts towards the high watermark.
     #[must_use]
-    pub fn counted(self, by_sync: bool) -> Offset {
-        if by_sync { self.synced } else { self.end }
+    pub fn counted(self, commit_on: CommitOn) -> Offset {
+        match commit_on {
+            CommitOn::Append => self.end,
+            CommitOn::Fsync => self.synced,
+        }
     }
 }
 
@@ -111,9 +123,9 @@ pub struct LeaderState {
     leader_since: Duration,
     followers: BTreeMap<BrokerId, Follower>,
     degraded: DegradedReplicas,
-    /// Whether only fsynced records count. If so, a follower with a hung disk lags regardless of
-    /// what is in its page cache.
-    by_sync: bool,
+    /// The value last passed to [`Self::propose_isr`], which also decides whether a follower is
+    /// caught up. With [`CommitOn::Fsync`], one with a hung disk lags whatever is in its page cache.
+    commit_on: CommitOn,
     /// The ISR in the pending AlterIsr request. A retry carries the same incarnations, because a
     /// member that has restarted since has not caught up in its new one. Source: KIP-903.
     pending_isr: Option<Vec<(BrokerId, u64)>>,
@@ -122,11 +134,12 @@ pub struct LeaderState {
 }
 
 impl LeaderState {
-    /// Starts a leader epoch at `log_end`. ISR members have `replica.lag.time.max.ms` to send their
-    /// first fetch.
+    /// Starts a leader epoch of broker `me` at `log_end`. ISR members have `replica.lag.time.max.ms`
+    /// to send their first fetch.
     #[must_use]
     pub fn new(
-        (me, incarnation): (BrokerId, u64),
+        me: BrokerId,
+        incarnation: u64,
         isr_state: IsrState,
         log_end: Offset,
         now: Duration,
@@ -139,7 +152,7 @@ impl LeaderState {
             leader_since: now,
             followers: BTreeMap::new(),
             degraded: DegradedReplicas::default(),
-            by_sync: false,
+            commit_on: CommitOn::Append,
             pending_isr: None,
             retry_at: None,
         };
@@ -198,7 +211,7 @@ impl LeaderState {
         }
         let before = self.followers.get(&broker).copied();
         let before = before.filter(|before| before.incarnation == incarnation);
-        let counted = reached.counted(self.by_sync);
+        let counted = reached.counted(self.commit_on);
         let current_end = LeaderLogEnd {
             offset: log_end,
             at: now,
@@ -254,8 +267,8 @@ impl LeaderState {
     /// Computes the high watermark. Returns `None` while under min ISR, or while a member of the
     /// maximal ISR has not fetched yet.
     ///
-    /// The result is the smallest offset in the maximal ISR: the fsynced offset if `by_sync`, and
-    /// otherwise the log end offset. `own` are the leader's offsets. A caught-up follower that is about
+    /// The result is the smallest [`ReplicaOffsets::counted`] in the maximal ISR. `own` are the
+    /// leader's offsets, and `lag_max` is `replica.lag.time.max.ms`. A caught-up follower that is about
     /// to join also counts; under load it would otherwise never reach the high watermark (KIP-966).
     /// The result may be below the current high watermark, which the caller then keeps.
     /// Kafka: `maybeIncrementLeaderHW`.
@@ -263,22 +276,23 @@ impl LeaderState {
     pub fn compute_high_watermark(
         &self,
         own: ReplicaOffsets,
-        by_sync: bool,
+        commit_on: CommitOn,
         min_in_sync: usize,
-        (lag_max, now): (Duration, Duration),
+        lag_max: Duration,
+        now: Duration,
     ) -> Option<Offset> {
         if self.is_under_min_isr(min_in_sync) {
             return None;
         }
-        let mut committed = own.counted(by_sync);
+        let mut committed = own.counted(commit_on);
         if self.is_sole_replica() {
             return Some(committed);
         }
         for broker in self.maximal_isr().filter(|broker| *broker != self.me) {
-            committed = committed.min(self.followers.get(&broker)?.offsets.counted(by_sync));
+            committed = committed.min(self.followers.get(&broker)?.offsets.counted(commit_on));
         }
         for (broker, follower) in &self.followers {
-            let reached = follower.offsets.counted(by_sync);
+            let reached = follower.offsets.counted(commit_on);
             if reached < committed && self.is_joining(*broker, follower, lag_max, now) {
                 committed = reached;
             }
@@ -336,16 +350,17 @@ impl LeaderState {
         &mut self,
         own: ReplicaOffsets,
         high_watermark: Offset,
-        by_sync: bool,
-        (lag_max, now): (Duration, Duration),
+        commit_on: CommitOn,
+        lag_max: Duration,
+        now: Duration,
         may_join: impl Fn(BrokerId) -> bool,
     ) -> Option<Vec<(BrokerId, u64)>> {
         if self.is_sole_replica() {
             return None;
         }
-        self.by_sync = by_sync;
+        self.commit_on = commit_on;
         for (broker, follower) in &mut self.followers {
-            let reached = follower.offsets.counted(by_sync);
+            let reached = follower.offsets.counted(commit_on);
             // On an idle partition a follower sends no fetch positions, but is still caught up.
             if reached >= own.end {
                 follower.caught_up_at = now;
@@ -435,7 +450,7 @@ impl LeaderState {
         let Some(follower) = self.followers.get(&broker) else {
             return false;
         };
-        let reached = follower.offsets.counted(self.by_sync);
+        let reached = follower.offsets.counted(self.commit_on);
         let has_log_start = follower.offsets.start >= own.start;
         let has_committed = reached >= high_watermark && reached >= self.epoch_start_offset;
         let is_reassigning = self.isr_state.replicas.len() > self.isr_state.original_replica_count;

@@ -12,5 +12,5 @@ mod leader_state;
 mod truncation;
 
 pub use compaction::{state_after_repair, state_for_fetch};
-pub use leader_state::{IsrState, LeaderState, ReplicaOffsets};
+pub use leader_state::{CommitOn, IsrState, LeaderState, ReplicaOffsets};
 pub use truncation::truncation_offset;

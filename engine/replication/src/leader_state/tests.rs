@@ -1,5 +1,6 @@
 //! Drives the leader of three replicas with follower fetches and metadata updates.
 
+use super::CommitOn::{Append, Fsync};
 use super::*;
 
 const ONE: BrokerId = BrokerId(1);
@@ -30,12 +31,12 @@ fn isr_state(epoch: u32, in_sync: &[BrokerId]) -> IsrState {
 }
 
 fn leading(in_sync: &[BrokerId], log_end: u64) -> LeaderState {
-    LeaderState::new((ONE, 11), isr_state(0, in_sync), Offset(log_end), at(1))
+    LeaderState::new(ONE, 11, isr_state(0, in_sync), Offset(log_end), at(1))
 }
 
 fn committed(leadership: &LeaderState, own: ReplicaOffsets, min: usize, now: u64) -> Option<u64> {
     leadership
-        .compute_high_watermark(own, true, min, (LAG, at(now)))
+        .compute_high_watermark(own, Fsync, min, LAG, at(now))
         .map(|offset| offset.0)
 }
 
@@ -52,7 +53,7 @@ fn only_what_every_in_sync_replica_has_synced_is_committed() {
     assert_eq!(committed(&leadership, own, 1, 2), None, "3 has not fetched");
     leadership.update_follower(THREE, 33, offsets(5, 4), Offset(9), at(2));
     assert_eq!(committed(&leadership, own, 1, 2), Some(4));
-    let in_memory = leadership.compute_high_watermark(own, false, 1, (LAG, at(2)));
+    let in_memory = leadership.compute_high_watermark(own, Append, 1, LAG, at(2));
     assert_eq!(in_memory, Some(Offset(5)));
 }
 
@@ -97,11 +98,11 @@ fn a_lagging_follower_counts_until_the_isr_shrink_is_committed() {
     leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(2));
     leadership.update_follower(THREE, 33, offsets(3, 3), Offset(9), at(2));
     assert_eq!(
-        leadership.propose_isr(own, Offset(3), true, (LAG, at(10)), |_| true),
+        leadership.propose_isr(own, Offset(3), Fsync, LAG, at(10), |_| true),
         None
     );
     leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(12));
-    let wanted = leadership.propose_isr(own, Offset(3), true, (LAG, at(12)), |_| true);
+    let wanted = leadership.propose_isr(own, Offset(3), Fsync, LAG, at(12), |_| true);
     assert_eq!(wanted, Some(vec![(ONE, 11), (TWO, 22)]));
     assert_eq!(committed(&leadership, own, 1, 12), Some(3), "still counts");
     leadership.update_isr_state(isr_state(1, &[ONE, TWO]));
@@ -115,13 +116,13 @@ fn a_caught_up_follower_counts_as_soon_as_the_isr_expansion_is_proposed() {
     leadership.update_follower(TWO, 22, offsets(4, 4), Offset(9), at(2));
     // The follower is at the high watermark, but not at the epoch start offset (KAFKA-7128).
     assert_eq!(
-        leadership.propose_isr(own, Offset(4), true, (LAG, at(2)), |_| true),
+        leadership.propose_isr(own, Offset(4), Fsync, LAG, at(2), |_| true),
         None
     );
     // The follower has reached the leader's log end as of its previous fetch.
     let own = offsets(10, 10);
     leadership.update_follower(TWO, 22, offsets(9, 9), Offset(10), at(3));
-    let wanted = leadership.propose_isr(own, Offset(9), true, (LAG, at(3)), |_| true);
+    let wanted = leadership.propose_isr(own, Offset(9), Fsync, LAG, at(3), |_| true);
     assert_eq!(wanted, Some(vec![(ONE, 11), (TWO, 22)]));
     assert_eq!(committed(&leadership, own, 1, 3), Some(9));
     leadership.on_rejected(at(3));
@@ -134,11 +135,11 @@ fn a_caught_up_follower_counts_as_soon_as_the_isr_expansion_is_proposed() {
 fn an_added_replica_joins_the_isr_once_older_committed_records_are_fsynced() {
     let mut moving = isr_state(0, &[ONE]);
     moving.original_replica_count = 1;
-    let mut leadership = LeaderState::new((ONE, 11), moving, Offset(5), at(1));
+    let mut leadership = LeaderState::new(ONE, 11, moving, Offset(5), at(1));
     let mut wants = |end, reported| {
         leadership.update_follower(TWO, 22, reported, Offset(end), at(2));
         let own = offsets(end, end);
-        let wanted = leadership.propose_isr(own, Offset(end), false, (LAG, at(2)), |_| true);
+        let wanted = leadership.propose_isr(own, Offset(end), Append, LAG, at(2), |_| true);
         wanted.is_some()
     };
     assert!(
@@ -150,7 +151,7 @@ fn an_added_replica_joins_the_isr_once_older_committed_records_are_fsynced() {
     let mut leadership = leading(&[ONE], 5);
     leadership.update_follower(TWO, 22, offsets(9, 4), Offset(9), at(2));
     let own = offsets(9, 9);
-    let wanted = leadership.propose_isr(own, Offset(9), false, (LAG, at(2)), |_| true);
+    let wanted = leadership.propose_isr(own, Offset(9), Append, LAG, at(2), |_| true);
     assert!(wanted.is_some(), "no replica is being removed");
 }
 
@@ -160,7 +161,7 @@ fn a_follower_that_is_shutting_down_is_not_proposed() {
     let own = offsets(9, 9);
     leadership.update_follower(TWO, 22, own, Offset(9), at(2));
     leadership.update_follower(THREE, 33, own, Offset(9), at(2));
-    let wanted = leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |id| id != TWO);
+    let wanted = leadership.propose_isr(own, Offset(9), Fsync, LAG, at(2), |id| id != TWO);
     assert_eq!(wanted, Some(vec![(ONE, 11), (THREE, 33)]));
 }
 
@@ -173,11 +174,11 @@ fn a_follower_joins_only_after_reaching_the_leaders_log_start() {
     };
     leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(2));
     assert_eq!(
-        leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |_| true),
+        leadership.propose_isr(own, Offset(9), Fsync, LAG, at(2), |_| true),
         None
     );
     leadership.update_follower(TWO, 22, own, Offset(9), at(3));
-    let wanted = leadership.propose_isr(own, Offset(9), true, (LAG, at(3)), |_| true);
+    let wanted = leadership.propose_isr(own, Offset(9), Fsync, LAG, at(3), |_| true);
     assert_eq!(wanted, Some(vec![(ONE, 11), (TWO, 22)]));
 }
 
@@ -187,16 +188,16 @@ fn an_isr_change_without_a_response_is_retried_and_counts_meanwhile() {
     let own = offsets(9, 9);
     leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(2));
     leadership.update_follower(THREE, 33, offsets(9, 9), Offset(9), at(2));
-    let first = leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |_| true);
+    let first = leadership.propose_isr(own, Offset(9), Fsync, LAG, at(2), |_| true);
     assert_eq!(first, Some(vec![(ONE, 11), (TWO, 22), (THREE, 33)]));
     leadership.on_no_response(at(2));
     assert_eq!(
-        leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |_| true),
+        leadership.propose_isr(own, Offset(9), Fsync, LAG, at(2), |_| true),
         None
     );
     // Even if a member is now shutting down: the controller may have added it.
     assert_eq!(
-        leadership.propose_isr(own, Offset(9), true, (LAG, at(3)), |_| false),
+        leadership.propose_isr(own, Offset(9), Fsync, LAG, at(3), |_| false),
         first
     );
     leadership.update_follower(TWO, 22, offsets(10, 10), Offset(10), at(3));
@@ -209,18 +210,18 @@ fn a_retried_isr_change_keeps_the_old_incarnation_of_a_restarted_member() {
     let own = offsets(9, 9);
     leadership.update_follower(TWO, 22, offsets(9, 9), Offset(9), at(2));
     leadership.update_follower(THREE, 33, offsets(9, 9), Offset(9), at(2));
-    let first = leadership.propose_isr(own, Offset(9), true, (LAG, at(2)), |_| true);
+    let first = leadership.propose_isr(own, Offset(9), Fsync, LAG, at(2), |_| true);
     assert_eq!(first, Some(vec![(ONE, 11), (TWO, 22), (THREE, 33)]));
     leadership.on_no_response(at(2));
     leadership.remove_follower(THREE);
     leadership.update_follower(THREE, 34, offsets(1, 1), Offset(9), at(3));
     assert_eq!(
-        leadership.propose_isr(own, Offset(9), true, (LAG, at(3)), |_| true),
+        leadership.propose_isr(own, Offset(9), Fsync, LAG, at(3), |_| true),
         first
     );
     leadership.on_rejected(at(3));
     assert_eq!(
-        leadership.propose_isr(own, Offset(9), true, (LAG, at(4)), |_| true),
+        leadership.propose_isr(own, Offset(9), Fsync, LAG, at(4), |_| true),
         None
     );
 }
@@ -261,7 +262,7 @@ fn under_load(lag: u64) -> Option<Vec<(BrokerId, u64)>> {
             end: end.plus(5),
             synced: end,
         };
-        leadership.propose_isr(own, Offset(0), true, (LAG, now), |_| true)
+        leadership.propose_isr(own, Offset(0), Fsync, LAG, now, |_| true)
     })
 }
 
@@ -278,7 +279,7 @@ fn a_stalled_follower_is_removed_from_the_isr_and_does_not_flap() {
     let own = offsets(9, 9);
     let wanted = |leadership: &mut LeaderState, now| {
         // Nothing is committed under min ISR, so the follower is still at the high watermark.
-        leadership.propose_isr(own, Offset(5), true, (LAG, at(now)), |_| true)
+        leadership.propose_isr(own, Offset(5), Fsync, LAG, at(now), |_| true)
     };
     assert_eq!(wanted(&mut leadership, 20), Some(vec![(ONE, 11)]));
     leadership.update_isr_state(isr_state(1, &[ONE]));
@@ -295,7 +296,7 @@ fn the_first_record_after_an_idle_period_does_not_shrink_the_isr() {
     let mut leadership = leading(&[ONE, TWO], 0);
     leadership.update_follower(TWO, 22, offsets(5, 5), Offset(5), at(2));
     let requested = |leadership: &mut LeaderState, own, now| {
-        leadership.propose_isr(own, Offset(5), true, (LAG, at(now)), |_| true)
+        leadership.propose_isr(own, Offset(5), Fsync, LAG, at(now), |_| true)
     };
     for now in 3..40 {
         assert_eq!(requested(&mut leadership, offsets(5, 5), now), None);
@@ -326,7 +327,7 @@ fn proposed(
         leadership.update_follower(*follower, 1, own, own.end, at(20));
     }
     leadership.set_degraded(degraded.to_vec(), min, LAG, at(20));
-    let wanted = leadership.propose_isr(own, own.end, true, (LAG, at(20)), |_| true)?;
+    let wanted = leadership.propose_isr(own, own.end, Fsync, LAG, at(20), |_| true)?;
     Some(wanted.iter().map(|(id, _)| id.0).collect())
 }
 

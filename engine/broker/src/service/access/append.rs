@@ -52,7 +52,8 @@ pub enum AppendRejection {
 /// [`AppendRejection`]; nothing was appended.
 pub fn append_to_leader(
     broker: &Broker,
-    leader: (&Arc<Partition>, &TopicSettings),
+    partition: &Partition,
+    settings: &TopicSettings,
     batch: &mut StagedBatch,
     original: Option<Bytes>,
     acks: Acks,
@@ -61,7 +62,7 @@ pub fn append_to_leader(
     if broker.disk_is_full() {
         return Err(AppendRejection::DiskFull);
     }
-    append_with_space(broker, leader, batch, original, acks, sender)
+    append_with_space(broker, partition, settings, batch, original, acks, sender)
 }
 
 /// Whether a writer to `partition`, of a topic with `settings`, should wait until a segment is packed.
@@ -100,7 +101,8 @@ fn charge_producer(
 /// Like [`append_to_leader`], after the free space was checked.
 fn append_with_space(
     broker: &Broker,
-    (partition, settings): (&Arc<Partition>, &TopicSettings),
+    partition: &Partition,
+    settings: &TopicSettings,
     batch: &mut StagedBatch,
     original: Option<Bytes>,
     acks: Acks,
@@ -170,17 +172,17 @@ pub(super) fn append_and_commit(
     let catalog = broker.catalog();
     let replica = catalog.with_key(key).zip(catalog.with_id(key.topic));
     let appended = replica.map(|(partition, topic)| {
-        let leader = (partition, &topic.settings);
+        let settings = &topic.settings;
         let appended = if uses_reserve && broker.disk_space().admits(WriteClass::Wills, 0) {
-            append_with_space(broker, leader, batch, None, Acks::All, None)
-        } else if topic.settings.is_in_budget && broker.ctx.budget.is_throttled(key)
-            || awaits_packer(broker, partition, &topic.settings)
+            append_with_space(broker, partition, settings, batch, None, Acks::All, None)
+        } else if settings.is_in_budget && broker.ctx.budget.is_throttled(key)
+            || awaits_packer(broker, partition, settings)
         {
             // The sender retries, and stops reading from its clients meanwhile.
             broker.runtime().mark("budget.throttled");
             Err(AppendRejection::DiskFull)
         } else {
-            append_to_leader(broker, leader, batch, None, Acks::All, None)
+            append_to_leader(broker, partition, settings, batch, None, Acks::All, None)
         };
         if let (Err(_), Some(producer)) = (&appended, &batch.facts().producer) {
             partition.record_rejection(producer);

@@ -236,8 +236,16 @@ pub(crate) async fn handle_append_once(
         let Some((partition, topic)) = catalog.with_key(key).zip(catalog.with_id(key.topic)) else {
             return Err(PeerRejection::unavailable(NO_REPLICA));
         };
-        let leader = (partition, &topic.settings);
-        append_to_leader(broker, leader, &mut batch, None, Acks::All, None)
+        let settings = &topic.settings;
+        append_to_leader(
+            broker,
+            partition,
+            settings,
+            &mut batch,
+            None,
+            Acks::All,
+            None,
+        )
     };
     let appended = match appended {
         Ok(appended) => appended,

@@ -200,11 +200,11 @@ impl BatchAppender<'_> {
         });
         let original =
             original.or_else(|| self.recompressed.take().filter(|_| decoded.is_original));
-        let leader = (partition, &topic.settings);
         let sender = Some(self.context.access.identity.owner());
         let appended = append_to_leader(
             self.broker,
-            leader,
+            partition,
+            &topic.settings,
             &mut decoded.batch,
             original,
             acks,
