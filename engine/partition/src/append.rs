@@ -1,8 +1,8 @@
 //! The produce path: appends batches and acknowledges them once they are committed.
 //!
 //! ```text
-//!  append --> page cache --> sync (`sync`) --> followers fetch (`leader`) --> `high_watermark`
-//!     |                                                                            |
+//!  append --> page cache --+--> the leader fsyncs (`sync`) -------------+--> `high_watermark`
+//!     |                    +--> followers fetch (`leader`), and fsync --+          |
 //!     +--> delayed produce (`delayed_produce`) <-------------- completes ----------+
 //! ```
 
@@ -237,7 +237,7 @@ impl ReplicaState {
             if let Some(original) = original {
                 self.tail.push(appended.base, appended.end, epoch, original);
             } else if batch.facts().marker.is_none() {
-                // A read from the cache would end before this batch although more is available.
+                // The cache would have a gap here, and a read from it would stop short of this batch.
                 self.tail.clear();
             }
             self.after_append(batch.len() as u64);

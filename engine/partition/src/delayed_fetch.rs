@@ -88,7 +88,8 @@ impl Future for Woken {
 impl Partition {
     /// Parks `waiter` on this partition until more bytes are readable. Wakes it immediately if the
     /// partition was deleted, or if [`Isolation::limit`] is no longer `seen`, its value during the
-    /// caller's last read. Dropping the returned guard unregisters it.
+    /// caller's last read. Dropping the returned guard unregisters it. Kafka:
+    /// `tryCompleteElseWatch`.
     pub fn park(
         self: &Arc<Self>,
         waiter: &Arc<DelayedFetch>,

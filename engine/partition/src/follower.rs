@@ -35,7 +35,7 @@ impl Partition {
         let local = state.local_offsets();
         let synced = local.synced;
         plant!("unsynced-reported-as-synced" => let synced = local.end);
-        // If the disk lost the head of this log, the position requests the leader's log start
+        // If the disk lost the oldest records, the position requests the leader's log start
         // offset; see [`ReplicaPosition::requests_log_start`].
         let requests_log_start = state.lost.head(local.start).is_some();
         Some(ReplicaPosition {
@@ -125,7 +125,7 @@ impl Partition {
 }
 
 impl ReplicaState {
-    /// Appends the leader's batches unchanged.
+    /// Appends the leader's batches unchanged. Kafka: `UnifiedLog.appendAsFollower`.
     fn append_as_follower(&mut self, segment: SegmentBoundary, bytes: &Bytes) {
         if !bytes.is_empty() && self.config.disk_full.load(Ordering::Relaxed) {
             // The remaining space is reserved for metadata, since only metadata changes can free

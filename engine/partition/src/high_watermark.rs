@@ -54,7 +54,8 @@ impl ReplicaState {
             return;
         }
         self.update_last_stable();
-        if self.sync.on_high_watermark(to) {
+        let has_unblocked_reads = self.sync.on_high_watermark(to);
+        if has_unblocked_reads {
             self.delayed_fetches.wake();
         }
         self.delayed_produces.acks_all.complete_through(to, &Ok(()));
@@ -70,8 +71,9 @@ impl ReplicaState {
         // Without open transactions, both isolation levels gain the same bytes.
         let is_all_stable =
             before.last_stable == before.high_watermark && self.offsets.last_stable == to;
-        // Recovered records have no byte counts, so committing them wakes every delayed fetch.
-        let is_recovered = self.append_sizes.is_empty();
+        // Records that were in the log when it was opened have no byte counts, so committing them
+        // wakes every delayed fetch.
+        let are_sizes_unknown = self.append_sizes.is_empty();
         if let Some(gained) = self.append_sizes.commit_to(to) {
             plant!("commit-wakes-no-fetch" => let gained = 0);
             let add_bytes = |fetch: &DelayedFetch| fetch.add_bytes(gained);
@@ -80,7 +82,7 @@ impl ReplicaState {
             if is_all_stable {
                 fetches.at(Isolation::ReadCommitted).for_each(add_bytes);
             }
-        } else if is_recovered {
+        } else if are_sizes_unknown {
             self.delayed_fetches.wake();
         }
         if !is_all_stable && self.offsets.last_stable > before.last_stable {

@@ -23,11 +23,11 @@ impl Partition {
     ) -> bool {
         let mut state = self.lock();
         let (now, end) = (self.runtime.mono(), state.log.end());
-        let is_matching = state.has_matching_log(position);
-        if state.epoch != position.leader_epoch || !is_matching || position.requests_log_start() {
-            // A diverged log does not count, however long it is (KIP-595). Neither does a log that
-            // lost its head, until the follower has learned whether the leader still has those
-            // records.
+        let is_log_prefix = state.has_matching_log(position);
+        if state.epoch != position.leader_epoch || !is_log_prefix || position.requests_log_start() {
+            // A diverged log does not count, however long it is (KIP-595). Neither does a log whose
+            // oldest records were lost on disk, until the follower has learned whether the leader
+            // still has them.
             return false;
         }
         // The follower still needs the leader's producer state, or must refetch its compacted log.
@@ -93,8 +93,8 @@ impl Partition {
                 restart_epoch,
             });
         }
-        if let Some(mismatch) = state.detect_divergence(position) {
-            return Some(mismatch);
+        if let Some(divergence) = state.detect_divergence(position) {
+            return Some(divergence);
         }
         if let Some(page) = state.read_producers(position) {
             return Some(FetchResult::Producers(page));
@@ -103,12 +103,12 @@ impl Partition {
         let active_segment = state.log.local().active_segment();
         // Followers roll where the leader did, so even an empty new segment needs a response.
         let has_unseen_roll = active_segment.start == end && position.segment_start != end;
-        let has_current_offsets = high_watermark.min(position.end) <= position.high_watermark
+        let knows_leader_offsets = high_watermark.min(position.end) <= position.high_watermark
             && !position.requests_log_start()
             && position.replicas_clean == state.cleaning.replicas;
         if position.end == end
             && !has_unseen_roll
-            && has_current_offsets
+            && knows_leader_offsets
             && start <= position.log_start
         {
             return None;

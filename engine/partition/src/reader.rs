@@ -123,7 +123,8 @@ impl Reader<'_> {
     pub fn continue_read(self, from: Offset, max_bytes: usize) -> Option<Bytes> {
         let state = self.partition.lock();
         let limit = self.checked_offsets(&state).ok()?.high_watermark;
-        let found = state.log.find(from, limit, max_bytes, false).ok()?;
+        let at_least_one = false;
+        let found = state.log.find(from, limit, max_bytes, at_least_one).ok()?;
         Some(found.into_unverified())
     }
 
@@ -304,6 +305,7 @@ impl Reader<'_> {
         {
             drop(state);
             let Some(batches) = blocks.read(seed, limits) else {
+                // Falls back to the stored batches, whose read reports any error.
                 let budget = ReadBudget {
                     encoded: None,
                     ..budget

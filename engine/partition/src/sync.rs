@@ -106,7 +106,8 @@ impl Partition {
         }
     }
 
-    /// Runs `job`, and records in the `PageCacheTrust` while it is slow.
+    /// Runs `job`. While it is slow, and if it then fails, `PageCacheTrust` tells the next startup not
+    /// to trust the page cache.
     pub(crate) async fn run_job(&self, job: SyncJob) -> Result<SyncDone, DiskError> {
         let mut run = pin!(job.run());
         if let Either::First(result) =

@@ -81,7 +81,8 @@ impl ReplicaOffsets {
 /// The leader's state for one follower. Kafka: `Replica`.
 #[derive(Clone, Copy, Debug)]
 struct Follower {
-    /// The follower's incarnation at its last fetch.
+    /// The follower's incarnation at its last fetch: an id that changes with each restart, and
+    /// serves as Kafka's broker epoch.
     incarnation: u64,
     offsets: ReplicaOffsets,
     /// The time of the last fetch.
@@ -89,13 +90,13 @@ struct Follower {
     /// Kept until the follower reaches its offset. Kafka: `lastFetchLeaderLogEndOffset`.
     catch_up_target: LeaderLogEnd,
     /// The latest time at which the leader had only records that the follower now has. Kafka:
-    /// `lastCaughtUpTimeMs`.
+    /// `lastCaughtUpTimeMs`. Zero if it has never caught up.
     caught_up_at: Duration,
     /// Set while outside the ISR: an upper bound on the high watermark when the follower first
     /// caught up to it. During a reassignment the follower joins only once it has fsynced up to
     /// this offset, because the replicas being removed may hold the only durable copies of older
     /// records.
-    joins_at: Option<Offset>,
+    must_sync_to: Option<Offset>,
 }
 
 /// The leader's log end offset at an earlier time.
@@ -235,7 +236,7 @@ impl LeaderState {
             last_fetch_at: now,
             catch_up_target,
             caught_up_at,
-            joins_at: before.and_then(|before| before.joins_at),
+            must_sync_to: before.and_then(|before| before.must_sync_to),
         };
         self.followers.insert(broker, follower);
     }
@@ -334,7 +335,7 @@ impl LeaderState {
 
     /// Returns the ISR to propose to the controller, each member with the incarnation in which it
     /// caught up. Returns `None` if no change is needed or a request is in flight. A request that
-    /// got no response is retried unchanged.
+    /// got no response is retried unchanged. Kafka: `maybeShrinkIsr` and `maybeExpandIsr`.
     ///
     /// A member is removed when it has not been caught up for longer than `lag_max`. A follower is
     /// added when all of these hold (KIP-903):
@@ -344,7 +345,7 @@ impl LeaderState {
     /// - during a reassignment, it has fsynced everything that was committed when it first caught
     ///   up;
     /// - `may_join` does not report it as shutting down. The controller would reject it, but if the
-    ///   controller fails before responding, the follower stays in the maximal ISR until a new
+    ///   controller fails before responding, the follower belongs_in_isr in the maximal ISR until a new
     ///   controller is elected (KIP-841).
     pub fn propose_isr(
         &mut self,
@@ -369,11 +370,14 @@ impl LeaderState {
                     at: now,
                 };
             }
-            let is_complete = reached >= high_watermark && reached >= self.epoch_start_offset;
+            let has_committed = reached >= high_watermark && reached >= self.epoch_start_offset;
             // A new leader's high watermark may still be too low.
             let committed_bound = high_watermark.max(self.epoch_start_offset);
-            let joins_at = follower.joins_at.or(is_complete.then_some(committed_bound));
-            follower.joins_at = joins_at.filter(|_| !self.isr_state.in_sync.contains(broker));
+            let must_sync_to = follower
+                .must_sync_to
+                .or(has_committed.then_some(committed_bound));
+            follower.must_sync_to =
+                must_sync_to.filter(|_| !self.isr_state.in_sync.contains(broker));
         }
         if self.pending_isr.is_some() {
             if self.retry_at.is_none_or(|at| now < at) {
@@ -385,7 +389,7 @@ impl LeaderState {
         if self.retry_at.is_some_and(|at| now < at) {
             return None;
         }
-        let stays = |broker: BrokerId| {
+        let belongs_in_isr = |broker: BrokerId| {
             if broker == self.me {
                 return true;
             }
@@ -398,16 +402,16 @@ impl LeaderState {
             !is_lagging && (self.isr_state.in_sync.contains(&broker) || can_join())
         };
         let replicas = self.isr_state.replicas.iter().copied();
-        let wanted: Vec<BrokerId> = replicas.filter(|broker| stays(*broker)).collect();
-        let same = wanted.len() == self.isr_state.in_sync.len()
-            && wanted
+        let new_isr: Vec<BrokerId> = replicas.filter(|broker| belongs_in_isr(*broker)).collect();
+        let is_unchanged = new_isr.len() == self.isr_state.in_sync.len()
+            && new_isr
                 .iter()
                 .all(|broker| self.isr_state.in_sync.contains(broker));
-        if same {
+        if is_unchanged {
             return None;
         }
         self.retry_at = None;
-        self.pending_isr = Some(self.with_incarnations(&wanted));
+        self.pending_isr = Some(self.with_incarnations(&new_isr));
         self.check();
         self.pending_isr.clone()
     }
@@ -454,10 +458,10 @@ impl LeaderState {
         let has_log_start = follower.offsets.start >= own.start;
         let has_committed = reached >= high_watermark && reached >= self.epoch_start_offset;
         let is_reassigning = self.isr_state.replicas.len() > self.isr_state.original_replica_count;
-        let is_durable = |at| follower.offsets.synced >= at;
+        let is_durable = |offset| follower.offsets.synced >= offset;
         has_log_start
             && has_committed
-            && (!is_reassigning || follower.joins_at.is_some_and(is_durable))
+            && (!is_reassigning || follower.must_sync_to.is_some_and(is_durable))
     }
 
     /// Handles a rejected AlterIsr request: reverts to the committed ISR, and decides again after a
@@ -468,7 +472,7 @@ impl LeaderState {
     }
 
     /// Handles an AlterIsr request that got no response. The change may have been committed, so the
-    /// maximal ISR stays in effect and the request is retried.
+    /// maximal ISR belongs_in_isr in effect and the request is retried.
     pub fn on_no_response(&mut self, now: Duration) {
         if self.pending_isr.is_some() {
             self.retry_at = Some(now + ALTER_ISR_BACKOFF.get());

@@ -176,7 +176,10 @@ impl ReplicaFetchers {
                 return;
             }
             match peers.dial(leader, DIAL_LIMIT.get()).await {
-                Ok(link) => self.fetch_over(leader, &link, &ready_set, &mut size).await,
+                Ok(link) => {
+                    self.fetch_on_connection(leader, &link, &ready_set, &mut size)
+                        .await
+                }
                 // If the leader is down, the metadata soon names a new one.
                 Err(_) => ctx.runtime.sleep(BACKOFF).await,
             }
@@ -204,7 +207,7 @@ impl ReplicaFetchers {
     }
 
     /// Fetches over one connection until it fails or no partition is left to fetch.
-    async fn fetch_over(
+    async fn fetch_on_connection(
         &self,
         leader: BrokerId,
         link: &Link,

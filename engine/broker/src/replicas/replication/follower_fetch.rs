@@ -243,9 +243,10 @@ impl FollowerSessions {
                 partitions,
                 leader_throttled,
             } = self.read_for_session(&session, fetch.bytes_max as usize, budget);
-            let left = deadline.saturating_sub(ctx.runtime.mono());
+            let wait_left = deadline.saturating_sub(ctx.runtime.mono());
             let needs_allowance = is_allowance_stale && session.awaits_follower_allowance();
-            if !partitions.is_empty() || left.is_zero() || needs_allowance || ctx.is_stopping() {
+            if !partitions.is_empty() || wait_left.is_zero() || needs_allowance || ctx.is_stopping()
+            {
                 self.resend_expired(&session);
                 let setting = ctx.settings().peer_compression;
                 let partitions = compress(&ctx.runtime, &self.blocks, setting, partitions).await;
@@ -255,8 +256,8 @@ impl FollowerSessions {
                 }
                 return partitions;
             }
-            let left = left.min(allowance.retry_in);
-            timeout(&ctx.runtime, left, session.ready.notified()).await;
+            let wait_left = wait_left.min(allowance.retry_in);
+            timeout(&ctx.runtime, wait_left, session.ready.notified()).await;
             // A reassignment starts right after its throttle is set, which a waiting fetch does not
             // reflect. So a throttled partition ends an unlimited fetch instead of joining it.
             if fetch.throttled_bytes_max == u32::MAX {
@@ -269,8 +270,8 @@ impl FollowerSessions {
     /// Makes the next response repeat data that was sent more than [`RESEND_TIMEOUT`] ago to a
     /// follower that has reported no position since.
     fn resend_expired(&self, session: &FollowerSession) {
-        let time = self.ctx.runtime.mono().saturating_sub(RESEND_TIMEOUT);
-        let expired = session.state.lock().positions.restore_expired(time);
+        let sent_before = self.ctx.runtime.mono().saturating_sub(RESEND_TIMEOUT);
+        let expired = session.state.lock().positions.restore_expired(sent_before);
         for key in expired {
             self.ctx.runtime.mark("replica.response-resent");
             session.ready.notify(key);

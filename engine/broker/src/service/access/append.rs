@@ -49,7 +49,8 @@ pub enum AppendRejection {
 /// new producer must fit within that user's limit on producer state.
 ///
 /// # Errors
-/// [`AppendRejection`]; nothing was appended.
+/// [`AppendRejection`]; nothing was appended. After a failed write, however, recovery may find the
+/// batch.
 pub fn append_to_leader(
     broker: &Broker,
     partition: &Partition,
@@ -65,11 +66,12 @@ pub fn append_to_leader(
     append_with_space(broker, partition, settings, batch, original, acks, sender)
 }
 
-/// Whether a writer to `partition`, of a topic with `settings`, should wait until a segment is packed.
+/// Whether a writer to `partition`, of a topic with `settings`, should wait until the packer has
+/// freed space by compressing a sealed segment.
 #[inline]
 pub fn awaits_packer(broker: &Broker, partition: &Partition, settings: &TopicSettings) -> bool {
-    let is_short = broker.disk_space().packer.disk_pressure() == Pressure::Critical;
-    (is_short || settings.is_in_budget) && partition.awaits_packer()
+    let is_disk_short = broker.disk_space().packer.disk_pressure() == Pressure::Critical;
+    (is_disk_short || settings.is_in_budget) && partition.awaits_packer()
 }
 
 /// Charges for the state that the producer `id` of `sender` is about to get in one partition.
@@ -117,24 +119,25 @@ fn append_with_space(
         batch.stamp_append_time(now_ms);
     }
     // An MQTT batch must not be appended once its topic name may map to another partition (ADR 21).
-    let routed_in = routing_epoch::of_batch(batch.bytes());
-    let is_routed = || routed_in.is_none_or(|epoch| epoch == routing_epoch::current(broker));
+    let batch_routing_epoch = routing_epoch::of_batch(batch.bytes());
+    let is_routing_current =
+        || batch_routing_epoch.is_none_or(|epoch| epoch == routing_epoch::current(broker));
     let producer = sender.zip(batch.facts().producer);
     // Making space for a new producer locks other partitions. So if its user is at the limit, the
     // append is rejected under this partition's lock, and repeated after the eviction.
-    let mut uncharged = None;
+    let mut over_limit = None;
     let mut is_admitted = |log: &Log| {
-        uncharged = producer.filter(|(sender, producer)| {
+        over_limit = producer.filter(|(sender, producer)| {
             log.producers().get(producer.id).is_none()
                 && charge_producer(broker, sender, producer.id).is_err()
         });
-        uncharged.is_none() && is_routed()
+        over_limit.is_none() && is_routing_current()
     };
     let mut appended = partition.append_if(batch, original, acks, now_ms, &mut is_admitted);
-    if let Some((sender, producer)) = uncharged {
+    if let Some((sender, producer)) = over_limit {
         admit_producer(broker, sender, producer.id)
             .map_err(|exceeded| AppendRejection::TooManyProducers(Box::new(exceeded)))?;
-        appended = partition.append_if(batch, None, acks, now_ms, &mut |_| is_routed());
+        appended = partition.append_if(batch, None, acks, now_ms, &mut |_| is_routing_current());
     }
     match appended {
         Err(ProduceError::Log(AppendError::Producer(_))) if broker.lease_expired() => {

@@ -178,7 +178,7 @@ impl<'a> Produce<'a> {
             is_over_quota: false,
             recompressed: Cell::new(None),
             unverified: Unverified::new(),
-            bytes: request
+            request_bytes: request
                 .topic_data
                 .iter()
                 .flat_map(|topic| &topic.partition_data)
@@ -210,7 +210,7 @@ impl<'a> Produce<'a> {
         }
         self.context
             .throttles
-            .produce_excess(&self.appender.frontend.quotas, self.appender.bytes)
+            .produce_excess(&self.appender.frontend.quotas, self.appender.request_bytes)
     }
 
     /// Appends batches until none is left, [`YIELD_AFTER_BYTES`] have been processed, or one must wait.
@@ -345,6 +345,8 @@ impl BatchAppender<'_> {
                 response
             }
             Err(why) => {
+                // A deposed leader may lack the producer's earlier batches, so `await_acks` confirms
+                // the leadership before it returns this error.
                 if let (ResponseError::OutOfOrderSequenceNumber, Ok(entry)) = (why.error, entry)
                     && !self.broker.is_alone()
                 {

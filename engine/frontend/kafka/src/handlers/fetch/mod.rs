@@ -64,14 +64,15 @@ pub(crate) async fn handle(
     let allowance = throttles.fetch_allowance(quotas, context.quota_client());
     let session_id_and_epoch = match request.session_epoch {
         // A throttled full fetch creates no session: clients repeat it as a full fetch. Nor does a
-        // client that may read none of the partitions take a place in the cache.
+        // client that may read none of the partitions take a place in the cache. Epoch 0 asks for a
+        // new session, and -1 for none (KIP-227).
         0 if allowance == 0 || !access::may_read_any(broker, context.access, &asked) => {
             (request.session_id, -1)
         }
         epoch => (request.session_id, epoch),
     };
     let fetch_context = {
-        let draw = runtime.draw("fetch-session");
+        let random = runtime.draw("fetch-session");
         let mut sessions = frontend.sessions();
         let fetch_context = sessions.begin(
             context.principal(),
@@ -79,7 +80,7 @@ pub(crate) async fn handle(
             &asked,
             &forgotten,
             runtime.mono(),
-            draw,
+            random,
         );
         frontend.report(sessions.limited.take());
         fetch_context
@@ -153,7 +154,7 @@ pub(crate) async fn handle(
     let mut found = fetch.read_or_wait(wait).await;
     fetch.lower_log_starts(&mut found);
     if is_checked && !wait.is_zero() {
-        // The client chooses how long it waits, and may have lost its right meanwhile.
+        // The client chooses how long it waits, and may have lost its Read permission meanwhile.
         let mut reader = ReadAccess::new(broker, context.access);
         for (target, found) in fetch
             .targets
@@ -192,10 +193,10 @@ fn brokers_in_rack(broker: &Broker, rack: &str) -> Vec<BrokerId> {
         return Vec::new();
     }
     let state = broker.metadata().state();
-    let there = state
+    let in_rack = state
         .brokers()
         .filter(|broker| !broker.fenced && !broker.leaving && broker.rack.as_deref() == Some(rack));
-    there.map(|broker| broker.id).collect()
+    in_rack.map(|broker| broker.id).collect()
 }
 
 /// Builds the top-level error response for a fetch session error.
@@ -324,8 +325,8 @@ impl FetchTarget {
     /// Whether the client's last fetched epoch is newer than this broker's leader epoch.
     fn client_has_newer_epoch(&self) -> bool {
         let last = LeaderEpoch::from_wire(self.params.last_fetched_epoch);
-        let here = self.partition.as_ref();
-        last.is_some_and(|last| here.is_ok_and(|partition| partition.epoch() < last))
+        let replica = self.partition.as_ref();
+        last.is_some_and(|last| replica.is_ok_and(|partition| partition.epoch() < last))
     }
 
     /// Schedules an early scrub of the segment at the fetch offset, after stored bytes could not be

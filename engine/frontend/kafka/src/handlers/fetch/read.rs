@@ -46,10 +46,10 @@ impl Fetch<'_> {
         self.broker
             .catch_up(|| is_metadata_stale() && !self.broker.lease_expired())
             .await;
-        let mut failed = BTreeSet::new();
+        let mut failed_tier_reads = BTreeSet::new();
         loop {
             let mut found = self.read().await;
-            tiered::keep_errors(&mut found, &mut failed);
+            tiered::keep_errors(&mut found, &mut failed_tier_reads);
             let bytes: usize = found.iter().map(|found| found.len).sum();
             let has_error_or_redirect = found.iter().any(|found| {
                 (found.error.is_some() && found.transient_offsets.is_none())
@@ -60,15 +60,15 @@ impl Fetch<'_> {
             // Simulates a response that is sent before `min_bytes` or the deadline is reached.
             let is_early = runtime.buggify("fetch.early-response");
             plant!("min-bytes-ignored" => let is_early = is_early || bytes > 0);
-            let is_loading = bytes == 0 && found.iter().any(|found| found.loading.is_some());
-            let is_due = bytes >= self.bytes_min && !is_loading
+            let awaits_tier = bytes == 0 && found.iter().any(|found| found.loading.is_some());
+            let should_respond = bytes >= self.bytes_min && !awaits_tier
                 || left.is_zero()
                 || is_early
                 || found
                     .iter()
                     .any(|found| found.tiered_len > 0 && found.len > 0)
                 || bytes > 0 && self.lacks_memory(&found);
-            if is_due
+            if should_respond
                 || has_error_or_redirect
                 || found.is_empty()
                 || self.reads_older_segment(&found)
@@ -111,7 +111,7 @@ impl Fetch<'_> {
     /// Whether records were left out while memory for responses is scarce. Waiting would not add
     /// them, and would let the largest holder of that memory slow down other users' consumers.
     fn lacks_memory(&self, found: &[ReadResult]) -> bool {
-        found.iter().any(|found| found.is_short)
+        found.iter().any(|found| found.omits_records)
             && self.broker.response_memory().room(self.holder.principal()) < self.bytes_max
     }
 
@@ -171,6 +171,7 @@ impl Fetch<'_> {
                 left = left.min(memory.room(principal));
             }
             let mut load: Option<PageCacheLoad> = loads.remove(&at).filter(|_| left > 0);
+            // Once its bytes were loaded, a partition is read even if they have been evicted again.
             let mut may_block;
             let found = loop {
                 may_block = load.is_some();
@@ -420,7 +421,8 @@ impl Fetch<'_> {
             records,
             aborted,
             len,
-            is_short: len < self.bytes_min && end.unwrap_or(from) < self.isolation.limit(&offsets),
+            omits_records: len < self.bytes_min
+                && end.unwrap_or(from) < self.isolation.limit(&offsets),
             ..ReadResult::empty(Some(offsets))
         })
     }

@@ -35,7 +35,7 @@ pub(crate) struct ReadResult {
     /// Number of bytes read, in their stored format.
     pub(super) len: usize,
     /// Whether the read has fewer than `min_bytes` and leaves out readable records.
-    pub(super) is_short: bool,
+    pub(super) omits_records: bool,
 }
 
 impl ReadResult {
@@ -54,14 +54,14 @@ impl ReadResult {
             loading: None,
             tiered_len: 0,
             len: 0,
-            is_short: false,
+            omits_records: false,
         }
     }
 
     /// The log start offset of the response; -1 if it is unknown.
     pub(super) fn log_start(&self) -> i64 {
         let known = self.offsets.filter(|_| self.is_log_start_known);
-        known.map_or(-1, |it| it.start.wire())
+        known.map_or(-1, |offsets| offsets.start.wire())
     }
 
     pub(super) fn failed(error: ResponseError) -> Self {

@@ -37,6 +37,7 @@ pub(super) struct BatchAppender<'a> {
     pub(super) broker: &'a Arc<Broker>,
     pub(super) catalog: Arc<Catalog>,
     pub(super) version: i16,
+    /// The rules that map MQTT topic names to partitions.
     pub(super) mapping: Arc<Mapping>,
     pub(super) acks: Result<Acks, ResponseError>,
     /// The producer of the first transactional batch, if the request has a transactional id.
@@ -44,7 +45,7 @@ pub(super) struct BatchAppender<'a> {
     /// The partitions for which the transaction coordinator did not confirm `producer`.
     pub(super) unverified: Unverified,
     /// Total size of the request's batches, in bytes.
-    pub(super) bytes: usize,
+    pub(super) request_bytes: usize,
     /// The request has timed out while it waited for its quota.
     pub(super) is_over_quota: bool,
     /// The next batch in its topic's codec, if it arrived in another one.
@@ -192,7 +193,7 @@ impl BatchAppender<'_> {
             && (decoded.codec != batch::Codec::None || partition.expects_tail_reads());
         let original = is_cached.then(|| {
             let wire = wire.slice(..decoded.wire_len);
-            if wire.len() <= COPY_BYTES_MAX || wire.len() < self.bytes / 2 {
+            if wire.len() <= COPY_BYTES_MAX || wire.len() < self.request_bytes / 2 {
                 Bytes::copy_from_slice(&wire)
             } else {
                 wire
@@ -268,16 +269,19 @@ impl BatchAppender<'_> {
         if let ProduceError::Log(AppendError::Producer(rejection)) = &error
             && let ProducerRejection::OutOfOrder { expected, .. } = *rejection
             && let Some(producer) = batch::producer_sequence(wire)
-            && let named = (topic, index.cast_signed())
-            && let Some(later) = self.frontend.sequence_gaps.error_in_gap(
+            && let topic_and_index = (topic, index.cast_signed())
+            && let Some(earlier_error) = self.frontend.sequence_gaps.error_in_gap(
                 self.context.principal(),
-                named,
+                topic_and_index,
                 expected,
                 &producer,
             )
         {
             self.broker.runtime().mark("produce.retriable-gap");
-            return BatchRejection::new(later, "an earlier batch must be retried first".to_owned());
+            return BatchRejection::new(
+                earlier_error,
+                "an earlier batch must be retried first".to_owned(),
+            );
         }
         error.into()
     }
