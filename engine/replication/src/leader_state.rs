@@ -345,7 +345,7 @@ impl LeaderState {
     /// - during a reassignment, it has fsynced everything that was committed when it first caught
     ///   up;
     /// - `may_join` does not report it as shutting down. The controller would reject it, but if the
-    ///   controller fails before responding, the follower belongs_in_isr in the maximal ISR until a new
+    ///   controller fails before responding, the follower stays in the maximal ISR until a new
     ///   controller is elected (KIP-841).
     pub fn propose_isr(
         &mut self,
@@ -472,7 +472,7 @@ impl LeaderState {
     }
 
     /// Handles an AlterIsr request that got no response. The change may have been committed, so the
-    /// maximal ISR belongs_in_isr in effect and the request is retried.
+    /// maximal ISR stays in effect and the request is retried.
     pub fn on_no_response(&mut self, now: Duration) {
         if self.pending_isr.is_some() {
             self.retry_at = Some(now + ALTER_ISR_BACKOFF.get());
