@@ -131,7 +131,7 @@ impl ProducerState {
     /// Records that any producer with an id up to `newest` may have appended without having an
     /// entry, for example to a deleted topic of the same name. Such a producer may continue at any
     /// sequence number, as any unknown producer may in Kafka (KAFKA-15591).
-    pub fn forget_up_to(&mut self, newest: ProducerId) {
+    pub fn allow_unknown_up_to(&mut self, newest: ProducerId) {
         self.forgotten = self.forgotten.max(newest);
     }
 
@@ -321,7 +321,7 @@ impl ProducerState {
     /// reopened the log. In-flight batches can still arrive.
     pub(crate) fn inherit_from(&mut self, before: &Self) {
         self.rejected.clone_from(&before.rejected);
-        self.forget_up_to(before.forgotten);
+        self.allow_unknown_up_to(before.forgotten);
         self.check();
     }
 
@@ -360,7 +360,7 @@ impl ProducerState {
     /// Merges from `before` the batches that this state, rebuilt from a log that ends at `end`,
     /// lacks because their records were deleted.
     pub(crate) fn merge_previous(&mut self, before: Self, end: Offset) {
-        self.forget_up_to(before.forgotten);
+        self.allow_unknown_up_to(before.forgotten);
         self.rejected = before.rejected;
         self.check();
         for (id, old) in before.entries {
@@ -425,7 +425,7 @@ impl ProducerState {
         let is_evictable = self.evictable_among(id..=id, idle_ms_min).next().is_some();
         if is_evictable {
             self.entries.remove(&id);
-            self.forget_up_to(id.serial());
+            self.allow_unknown_up_to(id.serial());
         }
         is_evictable
     }

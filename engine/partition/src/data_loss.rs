@@ -63,18 +63,22 @@ impl Partition {
 }
 
 impl ReplicaState {
-    /// Logs what an unclean election loses. `is_copying` is set if the log holds compacted batches
+    /// Logs what an unclean election loses. `lacks_compacted_records` is set if the log holds compacted batches
     /// whose newer values it had not fetched yet.
-    pub(crate) fn report_unclean_election(&self, metadata: &PartitionState, is_copying: bool) {
+    pub(crate) fn report_unclean_election(
+        &self,
+        metadata: &PartitionState,
+        lacks_compacted_records: bool,
+    ) {
         // Above the high watermark, this log may have other records than those that were committed.
         let end = self.offsets.high_watermark.min(self.log.end());
         self.runtime.mark("partition.leads-uncleanly");
-        let earlier = if is_copying {
+        let earlier = if lacks_compacted_records {
             ", and so may all earlier values of their keys, which compaction had removed"
         } else {
             ""
         };
-        let (epoch, unclean) = (metadata.leader_epoch, metadata.unclean);
+        let (epoch, unclean) = (metadata.leader_epoch, metadata.unclean_epoch);
         if unclean < epoch {
             return warn!(
                 self.runtime,
@@ -101,7 +105,9 @@ impl ReplicaState {
     /// Logs that this leader has lost records that were acknowledged before an fsync, and lets
     /// their producers continue with their next sequence number (KAFKA-15591).
     pub(crate) fn report_unsynced_loss(&mut self, end: Offset) {
-        self.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
+        self.log
+            .producers_mut()
+            .allow_unknown_up_to(ProducerId(i64::MAX));
         log_replica!(
             error,
             self,
@@ -110,8 +116,8 @@ impl ReplicaState {
         );
     }
 
-    /// Whether the newest unclean leader election came after the newest epoch in this log.
-    pub(crate) fn follows_unclean_election(&self) -> bool {
+    /// Whether the newest epoch in this log is older than the latest unclean leader election.
+    pub(crate) fn predates_unclean_election(&self) -> bool {
         self.unclean_epoch > self.log.epochs().newest().unwrap_or_default()
     }
 

@@ -33,7 +33,7 @@ impl Partition {
         // The follower still needs the leader's producer state, or must refetch its compacted log.
         let is_incomplete = position.missing_producers.is_some()
             || position.requests_restart
-            || state.must_restart(broker, position);
+            || state.must_restart_log(broker, position);
         let Role::Leading(leader_state) = &mut state.role else {
             return false;
         };
@@ -86,7 +86,7 @@ impl Partition {
             return None;
         }
         let (start, end) = (state.log.start(), state.log.end());
-        if state.must_restart(follower, position) {
+        if state.must_restart_log(follower, position) {
             let restart_epoch = state.log.compaction().restart_epoch;
             return Some(FetchResult::Restart {
                 start,

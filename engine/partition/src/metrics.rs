@@ -188,7 +188,10 @@ impl ReplicaState {
             _ if is_same_epoch || metadata.leader_epoch == LeaderEpoch(0) => {}
             _ => {
                 let is_preferred = metadata.replicas.first() == Some(&self.me);
-                counters.count_election(metadata.unclean == metadata.leader_epoch, is_preferred);
+                counters.count_election(
+                    metadata.unclean_epoch == metadata.leader_epoch,
+                    is_preferred,
+                );
             }
         }
     }

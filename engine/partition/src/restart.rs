@@ -60,7 +60,7 @@ impl ReplicaState {
 
     /// Whether the follower `broker` at `position` must discard its log now. A member of the ISR or
     /// ELR never does; its `restart_epoch` differs only if a `partition.meta` was lost.
-    pub(crate) fn must_restart(&self, broker: BrokerId, position: &ReplicaPosition) -> bool {
+    pub(crate) fn must_restart_log(&self, broker: BrokerId, position: &ReplicaPosition) -> bool {
         let Role::Leading(leader_state) = &self.role else {
             return false;
         };

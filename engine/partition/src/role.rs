@@ -1,11 +1,11 @@
 //! Role transitions driven by the metadata (leader, follower, resigned).
 //!
 //! ```text
-//!  Idle ------------+---> Leading { epoch } <---+
-//!                   |          |  disk failed   |  newer epoch
-//!                   |          v                |
-//!                   |      Resigned ------------+
-//!                   +---> Following { epoch, leader }
+//!  Idle ---> Leading <-------> Following <--- Idle
+//!             |   ^                ^
+//!      resign |   | newer epoch    | newer epoch
+//!             v   |                |
+//!            Resigned -------------+
 //! ```
 //! Only a newer leader epoch, or a newer partition epoch within it, changes the role.
 
@@ -131,15 +131,18 @@ impl Partition {
             return;
         }
         let is_same_epoch = has_role && metadata.leader_epoch == state.epoch;
-        state.unclean_epoch = metadata.unclean;
+        state.unclean_epoch = metadata.unclean_epoch;
         state.is_in_sync = metadata.in_sync.contains(&state.me);
         if state.is_in_sync {
             state.packing.copy_time_ms = None;
         }
-        if state.follows_unclean_election() {
+        if state.predates_unclean_election() {
             // Producers whose records were lost continue with their next sequence number, so accept
             // any sequence from an unknown producer (KAFKA-15591).
-            state.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
+            state
+                .log
+                .producers_mut()
+                .allow_unknown_up_to(ProducerId(i64::MAX));
         }
         if is_elected {
             state.count_leader_change(metadata, is_same_epoch);
@@ -207,17 +210,18 @@ impl Partition {
 }
 
 impl ReplicaState {
-    /// Kafka: `makeLeader`.
+    /// Starts the new leader epoch at the log end offset. The log is not truncated: records above
+    /// the high watermark are committed once the ISR has them. Kafka: `makeLeader`.
     fn become_leader(&mut self, metadata: &PartitionState) {
         let (epoch, end) = (metadata.leader_epoch, self.log.end());
         // Read first, because recording the epoch changes both of these.
-        let is_unclean = self.follows_unclean_election();
-        let is_copying = end < self.log.compaction().end();
+        let is_unclean = self.predates_unclean_election();
+        let lacks_compacted_records = end < self.log.compaction().end();
         if !self.record_epoch(metadata, is_unclean) {
             return self.decline_leadership(metadata);
         }
         if is_unclean {
-            self.report_unclean_election(metadata, is_copying);
+            self.report_unclean_election(metadata, lacks_compacted_records);
         }
         self.epoch = epoch;
         self.delayed_produces.forget_failed();
@@ -272,7 +276,7 @@ impl ReplicaState {
     /// Starts the leader epoch of `metadata` in the log. Returns false if the log has a newer one.
     fn record_epoch(&mut self, metadata: &PartitionState, is_unclean: bool) -> bool {
         let epoch = metadata.leader_epoch;
-        // The epoch of an unclean election must survive a restart: see `follows_unclean_election`.
+        // The epoch of an unclean election must survive a restart: see `predates_unclean_election`.
         let record_epoch = if metadata.replicas.len() == 1 && !is_unclean {
             Log::become_sole_leader
         } else {

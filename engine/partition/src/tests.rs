@@ -257,7 +257,7 @@ fn producers_continue_after_an_unclean_election_lost_their_records() {
     partition.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]), None);
     partition.apply_partition_state(
         &PartitionState {
-            unclean: LeaderEpoch(3),
+            unclean_epoch: LeaderEpoch(3),
             ..led_by(TWO, 3, &[TWO])
         },
         None,
@@ -274,7 +274,7 @@ fn an_unclean_election_logs_the_loss_from_the_high_watermark() {
     append(&partition, 0, "a").expect("space");
     partition.apply_partition_state(&led_by(ONE, 2, &[ONE, TWO]), None);
     let unclean = PartitionState {
-        unclean: LeaderEpoch(3),
+        unclean_epoch: LeaderEpoch(3),
         ..led_by(TWO, 3, &[TWO])
     };
     partition.apply_partition_state(&unclean, None);

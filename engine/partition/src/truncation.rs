@@ -41,7 +41,7 @@ impl ReplicaState {
         let now_ms = self.runtime.wall_ms();
         // After a restart the high watermark is unknown, but the metadata still records the unclean
         // election.
-        let why = if self.follows_unclean_election() {
+        let why = if self.predates_unclean_election() {
             "records are lost unless another replica has them (unclean leader election)"
         } else {
             "the records were not committed and the new leader does not have them"

@@ -232,7 +232,9 @@ impl BulkLoader {
         // The cleaner changes only sealed segments.
         self.append(bulk, bulk.log.end(), &[], true).await?;
         bulk.log.adopt_compaction(state);
-        bulk.log.producers_mut().forget_up_to(ProducerId(i64::MAX));
+        bulk.log
+            .producers_mut()
+            .allow_unknown_up_to(ProducerId(i64::MAX));
         self.sync(bulk).await
     }
 
@@ -270,7 +272,8 @@ impl BulkLoader {
                 basis: Some(basis),
                 ..CompactionState::default()
             });
-            log.producers_mut().forget_up_to(ProducerId(i64::MAX));
+            log.producers_mut()
+                .allow_unknown_up_to(ProducerId(i64::MAX));
         }
         log.follow_start(start)?;
         log.accept_producer_loss();

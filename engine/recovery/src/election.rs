@@ -85,7 +85,7 @@ impl Election {
                 adding,
                 removing,
                 // The ISR may have changed after the last surviving metadata.
-                unclean: leader_epoch.next(),
+                unclean_epoch: leader_epoch.next(),
                 ..PartitionState::default()
             },
         }

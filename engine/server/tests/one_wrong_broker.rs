@@ -217,7 +217,7 @@ fn the_only_replica_is_offline_while_its_volume_is_missing_and_then_has_all_reco
             world.sleep(2 * SETTLE).await;
             let mut client = KafkaClient::connect(&world, &broker.kafka_address()).await;
             assert_eq!(client.read("t", 0).await, [(0, "a".to_owned())]);
-            assert_eq!(partition_state(&broker).unclean.0, 0);
+            assert_eq!(partition_state(&broker).unclean_epoch.0, 0);
             assert_eq!(named(&broker, "data_directory_missing"), [0; 0]);
         });
     }
@@ -242,7 +242,7 @@ fn the_only_replica_restarts_empty_if_the_topic_or_an_operator_allows_that() {
             let mut client = KafkaClient::connect(&world, &broker.kafka_address()).await;
             let produced = client.produce("t", &batch_of(&["b"])).await;
             assert_eq!((produced.error_code, produced.base_offset), (0, 0));
-            assert!(partition_state(&broker).unclean.0 > 0);
+            assert!(partition_state(&broker).unclean_epoch.0 > 0);
         });
     }
 }

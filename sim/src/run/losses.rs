@@ -227,8 +227,8 @@ impl LossTracker {
         let is_page_cache_lost = is_replicated
             && tracked.suspects.len() >= min_in_sync
             && state.isr_and_elr().all(is_suspect);
-        let is_unclean = topic.unclean && state.unclean > tracked.unclean;
-        tracked.unclean = state.unclean;
+        let is_unclean = topic.unclean && state.unclean_epoch > tracked.unclean;
+        tracked.unclean = state.unclean_epoch;
         let cause = (is_page_cache_lost.then_some(Exemption::PageCacheLost))
             .or(is_unclean.then_some(Exemption::UncleanElection))
             .or(cuts.open_cut(partition).map(|cut| cut.cause));

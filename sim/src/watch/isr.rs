@@ -143,7 +143,7 @@ fn check_lost_disks(
     let has_lost_disk = |id: &&BrokerId| truth.broker(**id).is_some_and(|it| it.incarnation == 0);
     match state.eligible.iter().find(has_lost_disk) {
         // A recovery or restore of the cluster also resets the incarnations of intact brokers.
-        Some(id) if state.unclean.0 == 0 && state.leader_epoch.0 < SKIPPED_EPOCHS => {
+        Some(id) if state.unclean_epoch.0 == 0 && state.leader_epoch.0 < SKIPPED_EPOCHS => {
             let what = format!(
                 "broker {id} is known to have lost its disk, but is in the ELR of {partition}"
             );

@@ -18,29 +18,31 @@ pub fn check(run: &Run, truth: &MetadataState) -> Result<(), Failure> {
     for partition in run.partitions() {
         let topic = truth.topic(&partition.topic_name());
         let state = topic.and_then(|topic| topic.partitions.get(partition.partition as usize));
-        let Some(state) = state.filter(|state| state.unclean > LeaderEpoch(0)) else {
+        let Some(state) = state.filter(|state| state.unclean_epoch > LeaderEpoch(0)) else {
             continue;
         };
-        if run.history.borrow().declared_unclean.get(&partition) == Some(&state.unclean.0) {
+        if run.history.borrow().declared_unclean.get(&partition) == Some(&state.unclean_epoch.0) {
             continue;
         }
         let is_unverifiable = run.history.borrow().unverifiable.contains(&partition);
         let exemptions = &run.exemptions;
-        if !run.excuses_cut_in_epoch(partition, ANY_OFFSET, state.unclean.0)
+        if !run.excuses_cut_in_epoch(partition, ANY_OFFSET, state.unclean_epoch.0)
             && !exemptions.excuses(Exemption::UnverifiableLog, is_unverifiable)
         {
             return Err(Failure::safety(
                 "no unclean election: a leader has all committed records unless the topic opts out",
                 format!(
                     "{partition} had an unclean election in leader epoch {}",
-                    state.unclean
+                    state.unclean_epoch
                 ),
             )
             .about(partition));
         }
         run.marks.add("workload.unclean-election");
         let mut history = run.history.borrow_mut();
-        history.declared_unclean.insert(partition, state.unclean.0);
+        history
+            .declared_unclean
+            .insert(partition, state.unclean_epoch.0);
     }
     Ok(())
 }

@@ -158,7 +158,7 @@ fn election(old: &PartitionState, new: &PartitionState) -> String {
     } else {
         "is elected leader"
     };
-    let unclean = if new.unclean == epoch {
+    let unclean = if new.unclean_epoch == epoch {
         " (unclean election)"
     } else {
         ""

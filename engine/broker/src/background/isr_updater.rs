@@ -164,8 +164,10 @@ impl IsrUpdater {
         drop(catalog);
         loop {
             let catalog = ctx.catalog();
-            let behind = catalog.partitions();
-            let behind: Vec<_> = behind
+            // A replica whose log has a newer epoch than the metadata has resigned, and each
+            // resignation bumps the leader epoch.
+            let resigned: Vec<_> = catalog
+                .partitions()
                 .filter_map(|partition| {
                     Some((
                         Arc::clone(partition),
@@ -173,18 +175,18 @@ impl IsrUpdater {
                     ))
                 })
                 .collect();
-            let changes: Vec<_> = behind
+            let changes: Vec<_> = resigned
                 .iter()
                 .map(|(_, change)| IsrChange::clone(change))
                 .collect();
             let altered = ctx.metadata.alter_isr(ctx.metadata.broker(), &changes);
-            if behind.is_empty() || altered.await.is_err() {
+            if resigned.is_empty() || altered.await.is_err() {
                 return;
             }
             let state = ctx.metadata.state();
-            for (partition, _) in behind {
-                if let Some(wanted) = state.partition(partition.name()) {
-                    partition.apply_partition_state(wanted, state.tier(partition.key()));
+            for (partition, _) in resigned {
+                if let Some(committed) = state.partition(partition.name()) {
+                    partition.apply_partition_state(committed, state.tier(partition.key()));
                 }
             }
         }

@@ -132,7 +132,7 @@ impl Log {
     pub fn adopt_compaction(&mut self, state: CompactionState) -> bool {
         if state.end() > self.end() {
             // The batches of expired producers have lost their producer fields.
-            self.producers.forget_up_to(ALL_FORGOTTEN);
+            self.producers.allow_unknown_up_to(ALL_FORGOTTEN);
         }
         if state.clean > self.compaction.state.clean {
             // The inherited range may have tombstones, which only a pass can find.

@@ -64,7 +64,7 @@ impl ProducerHistory<'_> {
             Offset::ZERO => {
                 let mut producers = ProducerState::default();
                 if self.compaction.state.basis.is_some() {
-                    producers.forget_up_to(producer_state::ALL_FORGOTTEN);
+                    producers.allow_unknown_up_to(producer_state::ALL_FORGOTTEN);
                 }
                 (first, producers)
             }

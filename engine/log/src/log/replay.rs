@@ -59,7 +59,8 @@ impl Log {
             self.producers = ProducerState::unknown();
         } else if !loaded && from < self.compaction.state.end() {
             // Compaction removes the batches of expired producers.
-            self.producers.forget_up_to(producer_state::ALL_FORGOTTEN);
+            self.producers
+                .allow_unknown_up_to(producer_state::ALL_FORGOTTEN);
         }
         if from < self.history().transactions_start() {
             self.producers.transactions =

@@ -16,7 +16,7 @@ impl ProducerState {
         current: &Self,
     ) -> (Self, Option<ProducerId>) {
         let mut page = Self::default();
-        page.forget_up_to(current.forgotten);
+        page.allow_unknown_up_to(current.forgotten);
         let mut live = self
             .entries
             .range(from..)

@@ -209,7 +209,7 @@ fn a_new_producers_rejected_batch_is_not_overtaken_when_others_are_forgotten() {
     let mut table = ProducerState::default();
     let batches = [0, 1].map(|sequence| head(7, 0, sequence, 0, 1));
     table.record_rejection(&batches[0].facts.producer.expect("it has one"));
-    table.forget_up_to(ProducerId(9));
+    table.allow_unknown_up_to(ProducerId(9));
     let mut next = ProducerState::unknown();
     next.inherit_from(&table);
     for table in [table, next] {

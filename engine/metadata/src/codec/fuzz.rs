@@ -79,7 +79,7 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
         .into(),
         adding: vec![BrokerId(3)],
         removing: vec![BrokerId(1)],
-        unclean: LeaderEpoch(2),
+        unclean_epoch: LeaderEpoch(2),
         last_known: Some(BrokerId(3)),
     };
     let topic = Topic {

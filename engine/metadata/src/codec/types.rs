@@ -45,7 +45,7 @@ fields!(PartitionState {
     eligible: Vec<BrokerId>,
     adding: Vec<BrokerId>,
     removing: Vec<BrokerId>,
-    unclean: LeaderEpoch,
+    unclean_epoch: LeaderEpoch,
     last_known: Option<BrokerId>,
     unverified: BTreeMap<BrokerId, Unverified>,
 });

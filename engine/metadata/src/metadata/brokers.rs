@@ -285,7 +285,7 @@ impl Metadata {
 fn without_unclean_epochs(mut records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
     for record in &mut records {
         if let MetadataRecord::PartitionChanged { state, .. } = record {
-            state.unclean = Default::default();
+            state.unclean_epoch = Default::default();
         }
     }
     records

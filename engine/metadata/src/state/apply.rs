@@ -126,7 +126,7 @@ impl MetadataState {
                 });
                 let (id, partition) = (*id, *partition);
                 let current = current.ok_or(Inconsistent::PartitionBack { id, partition })?;
-                let is_unclean_election = current.unclean < state.unclean;
+                let is_unclean_election = current.unclean_epoch < state.unclean_epoch;
                 *current = state.clone();
                 if is_unclean_election {
                     // The new leader may lack these segments, and reports the ones that it has.

@@ -300,7 +300,7 @@ impl PartitionState {
             next.unverified = [(broker, Unverified::AwaitsDirectory { incarnation })].into();
         } else if loss == Loss::Partial && next.replicas.len() > 1 {
             // The next leader may lack committed records, as after an unclean election.
-            next.unclean = self.leader_epoch.next();
+            next.unclean_epoch = self.leader_epoch.next();
         }
         if loss == Loss::Partial {
             // This broker lacks at most the newest records; other replicas may lack far more.

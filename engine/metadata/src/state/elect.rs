@@ -13,9 +13,15 @@
 //! The first two have all committed records, so they are safe under any order of events. A member
 //! that may have lost records in a crash counts as fenced until it is verified (see `unverified`).
 //!
-//! [`PartitionState::unclean_election`] chooses among the other replicas. Before it, the same setting
-//! lets `accept_longest_log` elect an unverified member, and `give_up_missing_directory` stop waiting
-//! for a lost data directory. An operator's request is handled in `elect_leaders`.
+//! Committed records can be given up in these places. Each leads to a new `unclean_epoch`:
+//!
+//! - With `unclean.leader.election.enable`, in this order: `give_up_missing_directory`
+//!   (`missing_directory.rs`) stops waiting for a lost data directory, `accept_longest_log`
+//!   (`unverified.rs`) chooses an unverified member, and [`PartitionState::unclean_election`]
+//!   chooses among the other replicas.
+//! - At an operator's request: `force_unclean_election` (`elect_leaders.rs`).
+//! - Whatever the setting, when the only ISR or ELR member has lost records: `after_loss`
+//!   (`brokers.rs`).
 
 use std::borrow::Cow;
 
@@ -129,7 +135,7 @@ impl PartitionState {
             next.leader_epoch = next.leader_epoch.next();
         }
         if is_unclean_election {
-            next.unclean = next.leader_epoch;
+            next.unclean_epoch = next.leader_epoch;
         }
         next
     }

@@ -44,7 +44,7 @@ impl PartitionState {
         if let Some(directory) = self.awaited_directory() {
             self.in_sync = self.best_replicas_without(directory.broker, status);
             self.unverified.clear();
-            self.unclean = self.leader_epoch.next();
+            self.unclean_epoch = self.leader_epoch.next();
         }
     }
 

@@ -42,8 +42,9 @@ pub struct PartitionState {
     /// `replicas`.
     pub removing: Vec<BrokerId>,
     /// The leader epoch of the latest unclean election; 0 if there was none. Records committed in
-    /// older epochs may be lost from that leader's log end offset on (KIP-704).
-    pub unclean: LeaderEpoch,
+    /// older epochs may be lost from that leader's log end offset on (KIP-704). The loss of
+    /// records by the only ISR or ELR member counts as an unclean election, too.
+    pub unclean_epoch: LeaderEpoch,
 }
 
 impl PartitionState {

@@ -742,7 +742,7 @@ fn the_last_known_replica_succeeds_a_leader_that_lost_its_disk() {
         [two],
         "the first one may lack nearly everything"
     );
-    assert!(after.unclean > LeaderEpoch(0));
+    assert!(after.unclean_epoch > LeaderEpoch(0));
 }
 
 /// Without the unclean epoch, the empty log would reject existing producers forever, because they
@@ -761,7 +761,7 @@ fn a_sole_replica_with_an_empty_disk_leads_only_after_an_unclean_election() {
         (after.leader, &after.in_sync[..]),
         (Some(leader), &[leader][..])
     );
-    assert!(after.unclean > LeaderEpoch(0));
+    assert!(after.unclean_epoch > LeaderEpoch(0));
 }
 
 #[test]

@@ -122,7 +122,7 @@ impl PartitionState {
             self.in_sync = vec![longest];
             self.eligible.clear();
             self.unverified.clear();
-            self.unclean = self.leader_epoch.next();
+            self.unclean_epoch = self.leader_epoch.next();
         }
     }
 

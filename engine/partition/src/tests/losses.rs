@@ -47,7 +47,7 @@ fn a_new_leader_drops_what_diverges_from_the_tier_but_keeps_later_records() {
         },
     };
     let unclean = PartitionState {
-        unclean: LeaderEpoch(3),
+        unclean_epoch: LeaderEpoch(3),
         ..led_by(ONE, 5, &[ONE])
     };
     leader.apply_partition_state(&unclean, Some(&Arc::new(tier)));

@@ -47,7 +47,7 @@ message! {
         pub is_unverified: bool,
         /// The earlier incarnations recorded in the data directory. If the last registered incarnation
         /// is not among them, the directory is an old copy. Empty if unknown.
-        pub after: Vec<u64>,
+        pub earlier_incarnations: Vec<u64>,
         /// The release of this incarnation.
         pub release: Release,
         /// Its settings file, volume and clock.
@@ -134,7 +134,7 @@ encoded! {
     pub struct HeartbeatAck {
         /// The broker's lease is not renewed, because it is fenced, its disk is stalled on metadata
         /// writes, or it has not applied the loss of a leadership.
-        pub fenced: bool,
+        pub is_lease_denied: bool,
         /// The broker is shutting down and no longer leads any partition that another replica could
         /// lead.
         pub may_leave: bool,

@@ -286,7 +286,7 @@ fn an_out_of_sync_replica_becomes_leader_if_unclean_election_is_enabled() {
         })
         .await;
         let state = partition(&nodes[0], "u");
-        assert_eq!(state.unclean, state.leader_epoch, "{state:?}");
+        assert_eq!(state.unclean_epoch, state.leader_epoch, "{state:?}");
         assert_eq!(nodes[1].runtime.marked("partition.leads-uncleanly"), 1);
         let mut client = KafkaClient::connect(&world, "10.0.0.2:9092").await;
         assert_eq!(client.produce("u", &batch_of(&["c"])).await.error_code, 0);
@@ -317,7 +317,7 @@ fn without_unclean_election_a_partition_waits_for_an_in_sync_replica() {
         })
         .await;
         let state = partition(&nodes[0], "u");
-        assert_eq!(state.unclean, LeaderEpoch(0), "{state:?}");
+        assert_eq!(state.unclean_epoch, LeaderEpoch(0), "{state:?}");
         let mut client = KafkaClient::connect(&world, "10.0.0.1:9092").await;
         let read = client.read("u", 0).await;
         assert_eq!(read, [(0, "a".to_owned()), (1, "b".to_owned())]);

@@ -332,7 +332,7 @@ fn an_old_release_cannot_register() {
             release: Release::current(LevelRange::up_to(OLD)),
             clean: true,
             is_unverified: false,
-            after: Vec::new(),
+            earlier_incarnations: Vec::new(),
             deletion_inputs: Default::default(),
         };
         assert_eq!(

@@ -154,7 +154,7 @@ impl ClusterNemesis {
                     run.history
                         .borrow_mut()
                         .declared_unclean
-                        .insert(partition, state.unclean.0);
+                        .insert(partition, state.unclean_epoch.0);
                 }
             }
         }

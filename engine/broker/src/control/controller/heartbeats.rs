@@ -75,7 +75,7 @@ impl Controller {
             },
             clean: request.clean,
             is_unverified: request.is_unverified,
-            earlier_incarnations: request.after,
+            earlier_incarnations: request.earlier_incarnations,
             deletion_inputs: request.deletion_inputs.into(),
         };
         // A registered broker that is not a quorum member would never receive metadata.
@@ -155,7 +155,9 @@ impl Controller {
         let has_unapplied_leader_change =
             (ctx.metadata).is_deposed_after(heartbeat.node, heartbeat.published);
         Ok(HeartbeatAck {
-            fenced: fenced || stall_action != DiskStallAction::None || has_unapplied_leader_change,
+            is_lease_denied: fenced
+                || stall_action != DiskStallAction::None
+                || has_unapplied_leader_change,
             may_leave: heartbeat.leaving && !ctx.metadata.has_movable_leaders(heartbeat.node),
         })
     }

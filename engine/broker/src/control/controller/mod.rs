@@ -6,14 +6,18 @@
 //! 1. The broker's heartbeats (`heartbeats.rs`) stop. After one session timeout its lease
 //!    (`broker/replicas/leadership/lease.rs`) and its session (`sessions.rs`) expire.
 //! 2. The controller fences the broker (`fencing.rs`), at once if its port is closed. The same
-//!    command shrinks the ISRs and elects the new leaders (`metadata/state/elect.rs`).
-//! 3. The quorum commits the command's records (`metadata/state_machine.rs`).
-//! 4. Each broker's metadata publisher (`broker/control/publisher/topics.rs`) applies the commit:
-//!    its replicas become leaders or followers (`partition/role.rs`).
-//! 5. The followers fetch from the new leaders (`broker/replicas/replication/fetcher.rs`), and
-//!    truncate where their logs have diverged (`partition/truncation.rs`).
+//!    command (`metadata/metadata/brokers.rs`) shrinks the ISRs and elects the new leaders
+//!    (`metadata/state/elect.rs`).
+//! 3. The command's records are proposed as one Raft entry (`metadata/metadata.rs`). Once the quorum
+//!    has committed it, every node applies it to its metadata (`metadata/state_machine.rs`).
+//! 4. Each broker's metadata publisher (`broker/control/publisher/topics.rs`) then makes its
+//!    replicas leaders or followers (`partition/role.rs`). There is no LeaderAndIsr request.
+//! 5. The followers fetch from the new leaders (`broker/replicas/replication/fetcher.rs`). A leader
+//!    detects a diverged log (`partition/leader.rs`), and the follower truncates it
+//!    (`partition/truncation.rs`).
 //! 6. The broker returns, is unfenced (`heartbeats.rs`) and follows, too. Once it has caught up, the
-//!    leader expands the ISR (`partition/isr.rs`, `metadata/state/alter_isr.rs`).
+//!    leader proposes to expand the ISR (`partition/isr.rs`) with an AlterIsr request
+//!    (`broker/background/isr_updater.rs`), which the controller commits (`metadata/state/alter_isr.rs`).
 
 mod fencing;
 mod heartbeats;

@@ -185,8 +185,12 @@ impl Sessions {
     ) -> bool {
         self.brokers.get(&requested.node).is_some_and(|session| {
             let is_known = session.incarnation == requested.incarnation
-                || requested.after.contains(&session.incarnation);
-            !requested.after.is_empty() && !is_known && now < session.last_heartbeat_at + timeout
+                || requested
+                    .earlier_incarnations
+                    .contains(&session.incarnation);
+            !requested.earlier_incarnations.is_empty()
+                && !is_known
+                && now < session.last_heartbeat_at + timeout
         })
     }
 

@@ -173,8 +173,9 @@ impl Membership {
             rack: state.rack,
             release: state.release,
             clean,
+            // A process kill is `clean`, but leaves no record of where the logs should end.
             is_unverified: !clean || !ctx.data_dir.was_fully_synced(),
-            after: ctx.data_dir.incarnations().to_vec(),
+            earlier_incarnations: ctx.data_dir.incarnations().to_vec(),
             deletion_inputs: self.deletion_inputs(),
         };
         self.client
@@ -253,10 +254,16 @@ impl Membership {
             let controller = ctx.metadata.controller();
             match self.send_heartbeat(published).await {
                 // The controller's own lease replaces what an earlier controller granted.
-                Ok(Ok(HeartbeatAck { fenced: false, .. })) if is_controller => {
+                Ok(Ok(HeartbeatAck {
+                    is_lease_denied: false,
+                    ..
+                })) if is_controller => {
                     self.leadership.renew_lease_as_controller(sent_at);
                 }
-                Ok(Ok(HeartbeatAck { fenced: false, .. })) => self.leadership.renew_lease(sent_at),
+                Ok(Ok(HeartbeatAck {
+                    is_lease_denied: false,
+                    ..
+                })) => self.leadership.renew_lease(sent_at),
                 Ok(Err(PeerRejection::StaleIncarnation)) => {
                     // An operator removed this broker, or its registration was lost with an
                     // uncommitted entry.
@@ -316,7 +323,11 @@ impl Membership {
             let published = ctx.metadata.published().unwrap_or(0);
             let sent_at = ctx.runtime.mono();
             let response = self.send_heartbeat(published).await;
-            if let Ok(Ok(HeartbeatAck { fenced: false, .. })) = response {
+            if let Ok(Ok(HeartbeatAck {
+                is_lease_denied: false,
+                ..
+            })) = response
+            {
                 self.leadership.renew_lease(sent_at);
             }
             match response {

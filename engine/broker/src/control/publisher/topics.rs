@@ -257,7 +257,8 @@ impl MetadataPublisher {
                 if self.deleted_names.lock().contains(&entry.name) {
                     // Producers of the deleted topic of this name may continue their sequences.
                     let next = ctx.metadata.state().next_producer_id();
-                    log.producers_mut().forget_up_to(ProducerId(next.0 - 1));
+                    log.producers_mut()
+                        .allow_unknown_up_to(ProducerId(next.0 - 1));
                 }
                 let (runtime, kv, me) = (&ctx.runtime, ctx.kv.as_ref(), ctx.metadata.broker());
                 let partition = Partition::new(me, runtime, kv, log, config);

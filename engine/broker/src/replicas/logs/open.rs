@@ -127,11 +127,13 @@ impl LogManager {
             Ok((mut log, recovery)) => {
                 let may_have_lost_unsynced = !config.fsync && !ctx.lost_no_data();
                 let is_only_replica = state.replicas.len() == 1;
-                if state.unclean > LeaderEpoch(0) || may_have_lost_unsynced && is_only_replica {
+                if state.unclean_epoch > LeaderEpoch(0) || may_have_lost_unsynced && is_only_replica
+                {
                     // Producers whose records were lost in an unclean election, or with the page
                     // cache, may not have written since. They continue their old sequence
                     // (KAFKA-15591).
-                    log.producers_mut().forget_up_to(ProducerId(i64::MAX));
+                    log.producers_mut()
+                        .allow_unknown_up_to(ProducerId(i64::MAX));
                 }
                 log.producers_mut()
                     .set_next_producer_id(ctx.metadata.state().next_producer_id());
@@ -209,7 +211,8 @@ impl LogManager {
                     .create_log(name, options.topic_id, options.config)
                     .await?;
                 let next = ctx.metadata.state().next_producer_id();
-                log.producers_mut().forget_up_to(ProducerId(next.0 - 1));
+                log.producers_mut()
+                    .allow_unknown_up_to(ProducerId(next.0 - 1));
                 Ok((log, RecoveryReport::default()))
             }
             Err(error) => Err(error),

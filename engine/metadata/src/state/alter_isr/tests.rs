@@ -105,7 +105,7 @@ fn a_resigned_leader_in_the_elr_is_re_elected_if_its_successor_lost_records() {
         state.apply(&record).expect("it fits");
     }
     assert_eq!(
-        (&now(&state).in_sync[..], now(&state).unclean),
+        (&now(&state).in_sync[..], now(&state).unclean_epoch),
         (&[ONE][..], LeaderEpoch(0))
     );
 }

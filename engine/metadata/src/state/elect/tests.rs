@@ -406,7 +406,7 @@ fn an_operator_can_elect_an_added_replica_if_no_other_is_alive() {
         .expect("it fits");
     let elected = &state.topic("t").expect("it exists").partitions[0];
     assert_eq!(
-        (elected.leader, elected.unclean),
+        (elected.leader, elected.unclean_epoch),
         (Some(THREE), elected.leader_epoch)
     );
 }

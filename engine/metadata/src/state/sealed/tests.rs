@@ -137,7 +137,7 @@ fn an_unclean_election_clears_the_sealed_segments() {
     let known = state.topic_by_id(TOPIC).expect("it is there");
     let mut next = known.partitions[1].clone();
     next.partition_epoch += 1;
-    (next.leader_epoch, next.unclean) = (LeaderEpoch(4), LeaderEpoch(4));
+    (next.leader_epoch, next.unclean_epoch) = (LeaderEpoch(4), LeaderEpoch(4));
     let elected = MetadataRecord::PartitionChanged {
         id: TOPIC,
         partition: 1,

@@ -49,7 +49,7 @@ fn the_longer_log_leads_and_the_shorter_one_stays_in_the_elr() {
     );
     assert_eq!(state.leader, Some(BrokerId(2)));
     assert_eq!(state.eligible, [BrokerId(1), BrokerId(3)]);
-    assert_eq!(state.unclean, LeaderEpoch(0));
+    assert_eq!(state.unclean_epoch, LeaderEpoch(0));
 }
 
 #[test]
@@ -81,7 +81,10 @@ fn an_unclean_election_takes_the_longest_live_log_and_is_recorded() {
         ElectionConfig::unclean(3),
     );
     assert_eq!(state.leader, Some(BrokerId(1)));
-    assert_eq!((state.unclean, state.leader_epoch.0), (LeaderEpoch(1), 1));
+    assert_eq!(
+        (state.unclean_epoch, state.leader_epoch.0),
+        (LeaderEpoch(1), 1)
+    );
 }
 
 #[test]

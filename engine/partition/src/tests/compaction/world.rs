@@ -135,7 +135,7 @@ impl World {
         let all: Vec<_> = (0..self.replicas.len()).map(broker).collect();
         let state = PartitionState {
             in_sync: vec![broker(leader)],
-            unclean: LeaderEpoch(self.unclean),
+            unclean_epoch: LeaderEpoch(self.unclean),
             ..led_by(broker(leader), self.epoch, &all)
         };
         for replica in &self.replicas {

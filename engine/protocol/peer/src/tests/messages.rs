@@ -83,7 +83,7 @@ pub(super) fn samples() -> Vec<Sample> {
         rack: Some("r1".to_owned()),
         clean: true,
         is_unverified: true,
-        after: vec![7, 8],
+        earlier_incarnations: vec![7, 8],
         deletion_inputs: highwater_types::DeletionInputs {
             settings: [("k".to_owned(), "v".to_owned())].into(),
             volume_bytes: Some(3),
@@ -144,7 +144,7 @@ pub(super) fn samples() -> Vec<Sample> {
         leader: Some((BrokerId(1), "b:9093".to_owned())),
     };
     let received = HeartbeatAck {
-        fenced: true,
+        is_lease_denied: true,
         may_leave: false,
     };
     let altered = vec![
