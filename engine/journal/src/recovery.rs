@@ -1,4 +1,7 @@
 //! Replays the journal at startup, and tells offline tools whether that is needed.
+//!
+//! A *run* is the entries of one file between two of its fsyncs (see the crate's documentation).
+//! `replay.rs` writes the entries back to their files.
 
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
@@ -63,13 +66,13 @@ impl Journal {
                 bytes: replay.bytes,
                 failed_files: unrestored
                     .values()
-                    .filter(|it| matches!(it, Unrestored::Failed(_)))
+                    .filter(|reason| matches!(reason, Unrestored::Failed(_)))
                     .count(),
             };
             let replayed = replay
                 .targets
                 .values()
-                .flat_map(|it| &it.runs)
+                .flat_map(|target| &target.runs)
                 .map(|run| run.0 + 1);
             let next_run = replayed.fold(manifest.next_run.0 + UNLISTED_RUNS_MAX, u64::max);
             let mut runs = Runs::starting_at(RunId(next_run));
@@ -85,7 +88,7 @@ impl Journal {
             let listed = Vec::from_iter(manifest.files.iter().map(|file| file.no));
             let found = entries
                 .iter()
-                .filter_map(|it| it.name.strip_suffix(".wal")?.parse().ok());
+                .filter_map(|entry| entry.name.strip_suffix(".wal")?.parse().ok());
             let obsolete = Vec::from_iter(found.filter(|no| !listed.contains(no)));
             // No broker has written a file with a larger number, so its name is never needed.
             let reachable = listed
@@ -119,7 +122,7 @@ pub fn needs_replay(disk: &Disk) -> Result<bool, DiskError> {
         let mut found = vec![0; entry.bytes.len()];
         let read = disk
             .open(entry.path)
-            .and_then(|it| it.read_at(entry.position, &mut found));
+            .and_then(|file| file.read_at(entry.position, &mut found));
         read.is_ok_and(|len| found[..len] == *entry.bytes)
     };
     let mut is_complete = !manifest.is_corrupt;

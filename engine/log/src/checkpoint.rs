@@ -33,13 +33,19 @@ pub struct LogCheckpoint {
     pub max_timestamp: i64,
     /// The largest timestamp of the segment's first batch; -1 for none.
     pub first_timestamp: i64,
-    /// The producer state was empty at `synced`, so replay may start there without a snapshot.
+    /// The producer state was empty at `synced`, so its rebuild may start there without a snapshot.
     pub producers_empty: bool,
     /// The newest leader epoch at `synced`.
     pub epoch_newest: Option<LeaderEpoch>,
 }
 
 impl LogCheckpoint {
+    /// Whether any part of `segment`, at least its header, was fsynced. If not, a power loss may
+    /// have removed the file.
+    pub(crate) fn has_durable_segment(&self) -> bool {
+        self.position > 0
+    }
+
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.put_u8(u8::from(self.clean));
         out.put_u64(self.segment.0);

@@ -53,7 +53,7 @@ const CHECKPOINT: &str = "checkpoint";
 /// The previous checkpoint file. An older checkpoint only costs a longer scan. Without any,
 /// recovery would mistake old corruption for a torn tail and truncate the records after it.
 const CHECKPOINT_PREVIOUS: &str = "checkpoint.previous";
-const MARKER: &str = "clean-shutdown";
+const CLEAN_SHUTDOWN_MARKER: &str = "clean-shutdown";
 
 /// Options for opening a data directory.
 #[derive(Clone, Debug)]
@@ -123,7 +123,7 @@ pub struct DataDir {
     checkpoint_corrupt: bool,
     checkpoints: Arc<Lock<BTreeMap<TopicIdPartition, LogCheckpoint>>>,
     possible_losses: Arc<Lock<PossibleLosses>>,
-    published: Arc<Lock<Bytes>>,
+    last_checkpoint_file: Arc<Lock<Bytes>>,
     journal: Journal,
     replayed: ReplayReport,
 }
@@ -144,7 +144,7 @@ impl DataDir {
             let entries = disk.list("")?;
             let (identity, created) = identity::load_or_create(rt, &options, &entries).await?;
             let has = |name| entries.iter().any(|entry| entry.name == name);
-            let clean = has(MARKER);
+            let clean = has(CLEAN_SHUTDOWN_MARKER);
             // Read before the first write, because another release may have written them.
             let checkpoints = read_checkpoints(&disk)?;
             let (incarnations, losses) = (incarnations::load(&disk)?, possible_loss::load(&disk)?);
@@ -158,7 +158,7 @@ impl DataDir {
             let has_marker = clean;
             plant!("clean-marker-kept" => let has_marker = false);
             if has_marker {
-                remove_durably(&disk, MARKER).await?;
+                remove_durably(&disk, CLEAN_SHUTDOWN_MARKER).await?;
             } else if identity.level > ClusterLevel::FIRST {
                 // The previous process may have died in `raise_level`, before its rename was durable.
                 disk.sync_dir("").await?;
@@ -174,7 +174,7 @@ impl DataDir {
                 checkpoint_corrupt,
                 checkpoints: Arc::new(Lock::new(checkpoints.by_partition)),
                 possible_losses: Arc::new(Lock::new(losses)),
-                published: Arc::default(),
+                last_checkpoint_file: Arc::default(),
                 journal,
                 replayed,
                 disk,
@@ -272,18 +272,18 @@ impl DataDir {
         logs: impl IntoIterator<Item = (TopicId, u32, LogCheckpoint)>,
     ) -> Result<(), DiskError> {
         let content = checkpoint_file::encode(logs);
-        if *self.published.lock() == content {
+        if *self.last_checkpoint_file.lock() == content {
             return Ok(());
         }
         // A corrupt checkpoint must not replace the previous one, which this startup used.
-        if !self.checkpoint_corrupt || !self.published.lock().is_empty() {
+        if !self.checkpoint_corrupt || !self.last_checkpoint_file.lock().is_empty() {
             match self.disk.rename(CHECKPOINT, CHECKPOINT_PREVIOUS) {
                 Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
         self.disk.publish(CHECKPOINT, content.clone()).await?;
-        *self.published.lock() = content;
+        *self.last_checkpoint_file.lock() = content;
         Ok(())
     }
 
@@ -300,7 +300,7 @@ impl DataDir {
         self.journal.close().await?;
         self.publish_checkpoint(logs).await?;
         self.disk
-            .publish(MARKER, Bytes::from_static(b"clean\n"))
+            .publish(CLEAN_SHUTDOWN_MARKER, Bytes::from_static(b"clean\n"))
             .await
     }
 }

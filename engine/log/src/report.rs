@@ -29,8 +29,8 @@ pub struct RecoveryReport {
     pub corrupt_headers: u64,
     /// The offset range `[from, to)` of synced records that were lost.
     pub missing: Option<(Offset, Offset)>,
-    /// A second lost range, if both the head and the tail of the log were lost.
-    pub missing_end: Option<(Offset, Offset)>,
+    /// The lost tail, if the head of the log was lost too. `missing` is then the head.
+    pub missing_tail: Option<(Offset, Offset)>,
     /// `partition.meta` was missing or corrupt and is being rebuilt.
     pub meta_rebuilt: bool,
     /// The leader epoch cache was rebuilt from the log.
@@ -84,7 +84,7 @@ impl fmt::Display for RecoveryReport {
         if self.corrupt_headers > 0 {
             f.write_str(", ignored a corrupt segment header")?;
         }
-        for (from, to) in self.missing.into_iter().chain(self.missing_end) {
+        for (from, to) in self.missing.into_iter().chain(self.missing_tail) {
             write!(f, ", synced records [{from}, {to}) are missing")?;
         }
         if self.meta_rebuilt {

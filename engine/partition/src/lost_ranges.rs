@@ -45,7 +45,7 @@ impl LostRanges {
         // The comparison may have used the log end offset from before this loss.
         self.awaits_log_comparison &= report.missing.is_none();
         self.first = from(report.missing).or(self.first);
-        self.tail = from(report.missing_end).or(self.tail);
+        self.tail = from(report.missing_tail).or(self.tail);
     }
 
     /// Records that the log, which ended at `old_end`, must be refetched up to there.
@@ -91,7 +91,7 @@ mod tests {
         let mut lost = LostRanges::default();
         lost.record(&RecoveryReport {
             missing: Some((Offset(0), Offset(10))),
-            missing_end: Some((Offset(15), Offset(20))),
+            missing_tail: Some((Offset(15), Offset(20))),
             ..RecoveryReport::default()
         });
         lost

@@ -34,7 +34,7 @@ impl LocalLog {
     }
 
     /// Estimates from its first batch how the active segment's batches arrived, after a restart.
-    pub(crate) fn probe_active_segment(&mut self) {
+    pub(crate) fn estimate_active_compression(&mut self) {
         let last = self.segments.active();
         // A smaller segment would not roll early, and later appends soon outweigh it.
         if last.len < ROLL_BYTES_MIN.get() / LATE_ROLL_DIVISOR {

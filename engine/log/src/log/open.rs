@@ -74,7 +74,7 @@ impl Log {
 
         let mut recovery = Recovery::new(checkpoint, page_cache_trusted, now_ms, report);
 
-        if clean && is_clean(&log.local.segments, checkpoint.as_ref()) {
+        if clean && ends_at_clean_checkpoint(&log.local.segments, checkpoint.as_ref()) {
             recovery.report.clean = true;
             recovery.snapshots_synced = Offset::MAX;
             let checkpoint = checkpoint.expect("a clean log has a checkpoint");
@@ -99,7 +99,7 @@ impl Log {
             log.compaction.state.basis = Some(log.epochs.epoch_end_at(log.compaction.state.end()));
         }
         log.restore_log_start(&mut recovery);
-        log.local.probe_active_segment();
+        log.local.estimate_active_compression();
         for segment in log.local.segments.sealed_mut() {
             segment.cache_mut().file = None;
         }
@@ -140,8 +140,8 @@ impl Log {
     fn restore_log_start(&mut self, recovery: &mut Recovery) {
         let first = self.local.segments[0].start;
         if self.local.start < first {
-            // A lost tail that `recover` has reported becomes the second range.
-            recovery.report.missing_end =
+            // If `recover` has reported a lost tail, it moves to `missing_tail`.
+            recovery.report.missing_tail =
                 recovery.report.missing.replace((self.local.start, first));
             self.meta.on_head_loss(self.local.start, first);
             self.local.start = first;
@@ -152,7 +152,7 @@ impl Log {
             // Only the checkpoint's log start offset is known to be durable.
             let durable_start = recovery
                 .checkpoint
-                .map_or(Offset::ZERO, |point| point.log_start);
+                .map_or(Offset::ZERO, |checkpoint| checkpoint.log_start);
             self.meta.limit_durable_start(durable_start);
         }
         self.meta
@@ -160,11 +160,11 @@ impl Log {
     }
 }
 
-/// Whether the directory matches the checkpoint of a clean shutdown.
-fn is_clean(segments: &Segments, checkpoint: Option<&LogCheckpoint>) -> bool {
-    let (Some(last), Some(point)) = (segments.last(), checkpoint) else {
+/// Whether the last segment ends exactly at the checkpoint of a clean shutdown.
+fn ends_at_clean_checkpoint(segments: &Segments, checkpoint: Option<&LogCheckpoint>) -> bool {
+    let (Some(last), Some(checkpoint)) = (segments.last(), checkpoint) else {
         return false;
     };
-    let is_whole = last.no == point.segment && last.len == point.position;
-    point.clean && is_whole && last.broken.is_none() && last.packed.is_none()
+    let has_same_end = last.no == checkpoint.segment && last.len == checkpoint.position;
+    checkpoint.clean && has_same_end && last.broken.is_none() && last.packed.is_none()
 }

@@ -1,8 +1,7 @@
 //! Crash recovery: verifies batches from the recovery point up to the first corruption.
 //!
 //! Here "the replay" is the pass over the batches that rebuilds leader epochs and producer state
-//! (`replay.rs`). The journal was replayed before the log is opened. A checkpoint with `position` 0
-//! says that nothing in its segment was fsynced, not even the header.
+//! (`replay.rs`). The journal was replayed before the log is opened.
 
 use highwater_record::{BatchHead, Corrupt, CorruptReason};
 use highwater_types::{LeaderEpoch, Offset, Position};
@@ -34,7 +33,8 @@ pub(super) struct Recovery {
     pub(super) epochs_from: Option<Offset>,
     /// The replay updates the producer state with batches from this offset on.
     pub(super) producers_from: Option<Offset>,
-    /// Snapshots below this offset are durable: the job that synced later records also synced them.
+    /// Producer snapshots below this offset are durable: the job that synced later records also
+    /// synced them.
     pub(super) snapshots_synced: Offset,
     /// The index of the first segment after a truncation that happened since the checkpoint, if
     /// any.
@@ -61,7 +61,6 @@ impl Recovery {
         Self {
             checkpoint,
             page_cache_trusted,
-
             now_ms,
             report,
             epochs_from,
@@ -129,7 +128,7 @@ impl Recovery {
         segment: &Segment,
         position: u64,
         mut offset: Offset,
-        next: Option<Offset>,
+        next_segment_start: Option<Offset>,
         active: &mut ActiveState,
     ) -> Result<ValidPrefix, LogError> {
         if segment.broken.is_some() {
@@ -148,7 +147,7 @@ impl Recovery {
             let batch_at = rewriter.at();
             let accepted = rewriter.next().and_then(|head| {
                 let Some(head) = head else { return Ok(None) };
-                if next.is_some_and(|next| head.base_offset() >= next) {
+                if next_segment_start.is_some_and(|start| head.base_offset() >= start) {
                     // The log continues in the next segment, so this batch was truncated earlier.
                     return Ok(None);
                 }
@@ -198,22 +197,22 @@ impl Log {
         // files are removed first (see `free_space_for_meta`), but then the first segment
         // was synced.
         let never_synced = match recovery.checkpoint {
-            Some(point) => {
-                is_unsynced_segment_lost(&self.local, &point, 0)
-                    || (point.position == 0 && !files.meta)
+            Some(checkpoint) => {
+                is_unsynced_segment_lost(&self.local, &checkpoint, 0)
+                    || (!checkpoint.has_durable_segment() && !files.meta)
             }
             None => !files.meta,
         };
-        let follows_loss =
+        let starts_after_loss =
             |first: &Segment| first.start > self.local.start && !self.meta.covers(first.no);
-        if never_synced && self.local.segments.first().is_some_and(follows_loss) {
+        if never_synced && self.local.segments.first().is_some_and(starts_after_loss) {
             self.drop_segments_from(0, recovery)?;
         }
         if self.local.segments.is_empty() {
             let synced = recovery
                 .checkpoint
-                .filter(|point| point.position > 0)
-                .map_or(Offset::ZERO, |point| point.synced);
+                .filter(LogCheckpoint::has_durable_segment)
+                .map_or(Offset::ZERO, |checkpoint| checkpoint.synced);
             if synced > self.local.start {
                 recovery.report.missing = Some((self.local.start, synced));
             }
@@ -229,13 +228,13 @@ impl Log {
         }
         recovery.first_after_truncation = recovery
             .checkpoint
-            .and_then(|point| truncation_since(&self.local, &point));
-        if let Some(at) = recovery.first_after_truncation {
-            if self.trim_truncated_tail(at) {
-                recovery.clamp_checkpoint(self.local.segments[at].start);
+            .and_then(|checkpoint| truncation_since(&self.local, &checkpoint));
+        if let Some(index) = recovery.first_after_truncation {
+            if self.trim_truncated_tail(index) {
+                recovery.clamp_checkpoint(self.local.segments[index].start);
             } else {
                 recovery.first_after_truncation = None;
-                self.drop_segments_from(at, recovery)?;
+                self.drop_segments_from(index, recovery)?;
             }
         }
         let mut point = RecoveryPoint::find(&self.local, recovery);
@@ -260,7 +259,9 @@ impl Log {
                 .and_then(|checkpoint| checkpoint.epoch_newest),
         });
         // Directory entries are durable only up to the last segment with synced data.
-        let synced_checkpoint = recovery.checkpoint.filter(|point| point.position > 0);
+        let synced_checkpoint = recovery
+            .checkpoint
+            .filter(LogCheckpoint::has_durable_segment);
         match synced_checkpoint {
             None => self.dirty.mark_new_dir(),
             Some(synced) if synced.segment < self.local.segments.active().no => {
@@ -270,14 +271,14 @@ impl Log {
         }
         recovery.epochs_from = Some(point.offset);
         let end = self.end();
-        let lost = synced_checkpoint
-            .map(|point| point.synced)
+        let lost_up_to = synced_checkpoint
+            .map(|checkpoint| checkpoint.synced)
             .filter(|synced| end < *synced && self.local.start < *synced);
-        recovery.report.missing = lost.map(|synced| (end, synced));
+        recovery.report.missing = lost_up_to.map(|synced| (end, synced));
         // An earlier process may have truncated this file. Its length is durable only after an
         // fsync; until then a power loss could restore truncated records after new ones.
         self.dirty.mark_truncated(self.local.segments.active().no);
-        self.roll_after_recovery(lost, recovery)?;
+        self.roll_after_recovery(lost_up_to, recovery)?;
         if self
             .removals
             .is_second_after_truncation(&self.local.segments)
@@ -287,15 +288,15 @@ impl Log {
         Ok(())
     }
 
-    /// Removes truncated records that a crash left at the end of the segment before `at`. If
+    /// Removes truncated records that a crash left at the end of the segment before `index`. If
     /// corruption hides where they begin, they are kept: reads of that segment stop at the start
-    /// offset of `at`.
+    /// offset of segment `index`.
     ///
-    /// Returns false if `at` starts inside a batch. Then its predecessor was lost, neither segment
-    /// was durable, and the caller undoes the truncation.
-    fn trim_truncated_tail(&mut self, at: usize) -> bool {
-        let truncated_to = self.local.segments[at].start;
-        let Some(before) = at
+    /// Returns false if segment `index` starts inside a batch. Then its predecessor was lost, neither
+    /// segment was durable, and the caller undoes the truncation.
+    fn trim_truncated_tail(&mut self, index: usize) -> bool {
+        let truncated_to = self.local.segments[index].start;
+        let Some(before) = index
             .checked_sub(1)
             .filter(|_| truncated_to > self.local.start)
         else {
@@ -324,18 +325,20 @@ impl Log {
         mut point: RecoveryPoint,
         recovery: &mut Recovery,
     ) -> Result<RecoveryPoint, LogError> {
-        let synced_checkpoint = recovery.checkpoint.filter(|point| point.position > 0);
+        let synced_checkpoint = recovery
+            .checkpoint
+            .filter(LogCheckpoint::has_durable_segment);
         let mut offset = point.offset;
-        let mut at = point.segment_index;
+        let mut index = point.segment_index;
         let mut active = ActiveState::empty(offset);
         active.max_timestamp = point.max_timestamp;
         active.first_timestamp = point.first_timestamp;
         let mut position = point.position;
         loop {
-            let next = self.local.segments.get(at + 1).map(|next| next.start);
-            if !recovery.page_cache_trusted && (at > point.segment_index || !point.durable) {
+            let next_segment_start = self.local.segments.get(index + 1).map(|next| next.start);
+            if !recovery.page_cache_trusted && (index > point.segment_index || !point.durable) {
                 // The header may not be durable either.
-                let file = self.local.segments[at].file()?;
+                let file = self.local.segments[index].file()?;
                 recovery.report.no_space |= !rewrite_header(&file)?;
             }
             let ValidPrefix {
@@ -343,14 +346,14 @@ impl Log {
                 end,
                 corruption,
             } = recovery.scan_segment(
-                &self.local.segments[at],
+                &self.local.segments[index],
                 position,
                 offset,
-                next,
+                next_segment_start,
                 &mut active,
             )?;
-            let file_len = self.local.segments[at].len;
-            let segment = &mut self.local.segments[at];
+            let file_len = self.local.segments[index].len;
+            let segment = &mut self.local.segments[index];
             offset = end;
             segment.len = valid_len;
             segment.end = end;
@@ -361,53 +364,62 @@ impl Log {
             active.stored_entry_due_at = valid_len;
             // An earlier recovery found synced records missing, and continued the log after the
             // gap.
-            let follows_loss = |next: &Segment| {
-                let synced = synced_checkpoint.filter(|point| point.segment < next.no);
-                next.start > offset && synced.is_some_and(|point| point.synced == next.start)
+            let starts_after_loss = |next: &Segment| {
+                let synced = synced_checkpoint.filter(|checkpoint| checkpoint.segment < next.no);
+                next.start > offset
+                    && synced.is_some_and(|checkpoint| checkpoint.synced == next.start)
             };
             let is_contiguous = |next: &Segment| {
-                next.broken.is_none() && (next.start == offset || follows_loss(next))
+                next.broken.is_none() && (next.start == offset || starts_after_loss(next))
             };
-            let continues = self.local.segments.get(at + 1).is_some_and(is_contiguous);
+            let continues = self
+                .local
+                .segments
+                .get(index + 1)
+                .is_some_and(is_contiguous);
             // A power loss may restore some files of deleted segments but not others.
             let is_deleted = |next: &Segment| next.start <= self.local.start;
-            if !continues && self.local.segments.get(at + 1).is_some_and(is_deleted) {
-                for old in self.local.segments.remove_range(..=at) {
+            if !continues && self.local.segments.get(index + 1).is_some_and(is_deleted) {
+                for old in self.local.segments.remove_range(..=index) {
                     self.discard_segment(&old);
                 }
                 point = RecoveryPoint::start_of(&self.local, 0);
-                (at, position, offset) = (0, point.position, point.offset);
+                (index, position, offset) = (0, point.position, point.offset);
                 active = ActiveState::empty(offset);
                 continue;
             }
             if !continues {
                 recovery.report.truncated_bytes += file_len - valid_len;
                 if file_len > valid_len {
-                    let path = self.local.segments[at].path();
+                    let path = self.local.segments[index].path();
                     recovery.report.truncated_at = corruption.map(|corrupt| (path, corrupt));
                 }
                 self.local.active = active;
-                self.drop_segments_from(at + 1, recovery)?;
+                self.drop_segments_from(index + 1, recovery)?;
                 return Ok(point);
             }
             if file_len > valid_len {
-                let segment = &self.local.segments[at];
+                let segment = &self.local.segments[index];
                 let file = segment.file()?;
                 let has_records = has_batch_at(&file, valid_len, file_len, self.local.dir.crc_seed);
                 self.removals
                     .add_tail(segment.no, valid_len, Restorable::records_if(has_records));
             }
-            self.local.segments[at].cache_mut().max_timestamp = Some(active.max_timestamp);
-            offset = self.local.segments[at + 1].start;
-            self.local.segments[at].end = offset;
-            at += 1;
+            self.local.segments[index].cache_mut().max_timestamp = Some(active.max_timestamp);
+            offset = self.local.segments[index + 1].start;
+            self.local.segments[index].end = offset;
+            index += 1;
             position = FIRST_BATCH_AT;
             active = ActiveState::empty(offset);
         }
     }
 
-    fn drop_segments_from(&mut self, at: usize, recovery: &mut Recovery) -> Result<(), LogError> {
-        while self.local.segments.len() > at {
+    fn drop_segments_from(
+        &mut self,
+        index: usize,
+        recovery: &mut Recovery,
+    ) -> Result<(), LogError> {
+        while self.local.segments.len() > index {
             let dropped = self
                 .local
                 .segments

@@ -23,26 +23,26 @@ impl RecoveryPoint {
     /// The point after which a crash may have left torn batches.
     pub(super) fn find(local: &LocalLog, recovery: &Recovery) -> Self {
         let point = Self::checkpointed(local, recovery);
-        // A segment that was replaced by a new generation is durable, and so is everything before it.
-        // The checkpoint's position may be one in the file that it replaced.
+        // A segment whose file was replaced, for example by compaction, is durable, and so is
+        // everything before it. The checkpoint's position may be one in the old file.
         match local
             .segments
             .iter()
             .rposition(|segment| segment.generation > 0)
         {
-            Some(at) if at >= point.segment_index => {
-                Self::start_of(local, (at + 1).min(local.segments.len() - 1))
+            Some(index) if index >= point.segment_index => {
+                Self::start_of(local, (index + 1).min(local.segments.len() - 1))
             }
             _ => point,
         }
     }
 
-    /// The recovery point just after the header of segment `at`.
-    pub(super) fn start_of(local: &LocalLog, at: usize) -> Self {
+    /// The recovery point just after the header of segment `index`.
+    pub(super) fn start_of(local: &LocalLog, index: usize) -> Self {
         Self {
-            segment_index: at,
+            segment_index: index,
             position: FIRST_BATCH_AT,
-            offset: local.segments[at].start,
+            offset: local.segments[index].start,
             max_timestamp: -1,
             first_timestamp: -1,
             durable: false,
@@ -50,9 +50,9 @@ impl RecoveryPoint {
     }
 
     fn checkpointed(local: &LocalLog, recovery: &Recovery) -> Self {
-        let start_of = |at| Self::start_of(local, at);
-        if let Some(at) = recovery.first_after_truncation {
-            return start_of(at);
+        let start_of = |index| Self::start_of(local, index);
+        if let Some(index) = recovery.first_after_truncation {
+            return start_of(index);
         }
         let Some(checkpoint) = recovery.checkpoint else {
             return start_of(0);
@@ -63,23 +63,23 @@ impl RecoveryPoint {
             segment.no >= checkpoint.segment
                 || (segment.start >= checkpoint.synced && segment.broken.is_none())
         };
-        let at = local.segments.iter().position(may_be_unsynced);
-        let at = at.unwrap_or(local.segments.len());
-        let Some(segment) = local.segments.get(at) else {
+        let index = local.segments.iter().position(may_be_unsynced);
+        let index = index.unwrap_or(local.segments.len());
+        let Some(segment) = local.segments.get(index) else {
             // The checkpoint's segment was lost with synced records: scan the last remaining one.
             return start_of(local.segments.len() - 1);
         };
-        if at > 0 && is_unsynced_segment_lost(local, &checkpoint, at) {
-            return start_of(at - 1);
+        if index > 0 && is_unsynced_segment_lost(local, &checkpoint, index) {
+            return start_of(index - 1);
         }
         let has_position = segment.no == checkpoint.segment
             && segment.len >= checkpoint.position
             && checkpoint.position >= FIRST_BATCH_AT;
         if !has_position {
-            return start_of(at);
+            return start_of(index);
         }
         Self {
-            segment_index: at,
+            segment_index: index,
             position: checkpoint.position,
             offset: checkpoint.synced,
             max_timestamp: checkpoint.max_timestamp,
@@ -90,15 +90,15 @@ impl RecoveryPoint {
 }
 
 /// Whether the checkpoint's segment is missing, nothing was synced in it, and records are
-/// missing before segment `at`.
+/// missing before segment `index`.
 pub(super) fn is_unsynced_segment_lost(
     local: &LocalLog,
     checkpoint: &LogCheckpoint,
-    at: usize,
+    index: usize,
 ) -> bool {
     let known = checkpoint.synced.max(local.start);
-    let next = local.segments.get(at);
-    checkpoint.position == 0
+    let next = local.segments.get(index);
+    !checkpoint.has_durable_segment()
         && next.is_some_and(|next| next.no > checkpoint.segment && next.start > known)
 }
 
@@ -111,7 +111,8 @@ pub(super) fn truncation_since(local: &LocalLog, checkpoint: &LogCheckpoint) -> 
             && segment.start < checkpoint.synced
             && segment.broken.is_none()
     };
-    (checkpoint.position > 0)
+    checkpoint
+        .has_durable_segment()
         .then(|| local.segments.iter().position(follows_truncation))
         .flatten()
 }

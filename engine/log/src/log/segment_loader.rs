@@ -53,7 +53,7 @@ impl SegmentLoader<'_> {
                 continue;
             }
             let is_last = files.segments.last().is_some_and(|(last, _)| last == no);
-            let synced = checkpoint.filter(|point| point.position > 0);
+            let synced = checkpoint.filter(|checkpoint| checkpoint.has_durable_segment());
             let synced = synced.map(|point| point.segment);
             let mut loaded =
                 self.local

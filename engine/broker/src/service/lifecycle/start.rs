@@ -2,14 +2,15 @@
 //!
 //! Crash recovery, step by step (paths omit `engine/` and `src/`):
 //!
-//! 1. [`DataDir::open`] finds no clean-shutdown marker, and replays the journal into the segment
-//!    files (`journal/recovery.rs`).
+//! 1. [`DataDir::open`] (`log/data_dir.rs`) finds no clean-shutdown marker, and replays the journal
+//!    into the segment files (`journal/recovery.rs`).
 //! 2. The broker opens the metadata log and registers, fenced
 //!    (`broker/control/membership/registration.rs`). That ends its old leader epochs. With
 //!    `min.insync.replicas` above 1, its replicas may not lead until they are verified
 //!    (`metadata/state/unverified.rs`).
 //! 3. It opens each log (`broker/replicas/logs/open.rs`), which is scanned from its recovery point
-//!    and truncated at a torn write (`log/log/recover.rs`).
+//!    and truncated at a torn write (`log/log/recover.rs`). Its leader epoch cache and producer state
+//!    are then rebuilt from the batches (`log/log/replay.rs`).
 //! 4. It reports lost records and log end offsets to the controller (`broker/background/data_loss/`).
 //! 5. Only then does it send heartbeats, and the controller unfences it. Its replicas fetch from
 //!    their leaders and rejoin the ISRs.
@@ -135,8 +136,10 @@ impl Startup {
             broker.publisher.publish_initial_settings();
             let began = ctx.runtime.mono();
             broker.logs.open_topics(report).await;
-            let recovery = ctx.runtime.mono().saturating_sub(began);
-            ctx.counters.recovery_us.set(recovery.as_micros() as u64);
+            let recovery_time = ctx.runtime.mono().saturating_sub(began);
+            ctx.counters
+                .recovery_us
+                .set(recovery_time.as_micros() as u64);
             (ctx.counters.recovery_truncated_bytes).set(report.truncated_bytes);
             if ctx.is_single_node() {
                 broker.isr_updater.advance_metadata_past_logs().await;
@@ -227,7 +230,11 @@ impl Broker {
             let limit_monitor =
                 LimitMonitor::new(&runtime, highwater_runtime::MemoryAccount::new(budget));
             let opened = open_metadata(&runtime, me, &config, &limit_monitor, &mut report).await?;
-            let (dispatcher, peers, metadata) = opened;
+            let OpenedMetadata {
+                dispatcher,
+                peers,
+                metadata,
+            } = opened;
             let ctx = BrokerContext::new(
                 runtime,
                 &config,
@@ -289,16 +296,24 @@ fn log_journal_replay(runtime: &Runtime, data_dir: &DataDir) {
     }
 }
 
+/// The metadata, and the peer connections that its quorum needs before the broker exists.
+struct OpenedMetadata {
+    /// Serves peer requests until the broker does.
+    dispatcher: Arc<PeerDispatcher>,
+    /// `None` on a single node.
+    peers: Option<Arc<Peers>>,
+    metadata: Metadata,
+}
+
 /// Opens the metadata. If there is none yet, discovery decides whether this node bootstraps a
-/// cluster or joins one. The returned [`PeerDispatcher`] serves peer requests until the broker
-/// does.
+/// cluster or joins one.
 async fn open_metadata(
     runtime: &Runtime,
     me: BrokerId,
     config: &BrokerConfig,
     limit_monitor: &LimitMonitor,
     report: &mut StartReport,
-) -> Result<(Arc<PeerDispatcher>, Option<Arc<Peers>>, Metadata), StartError> {
+) -> Result<OpenedMetadata, StartError> {
     let mut options = MetadataOptions {
         limit_monitor: Some(limit_monitor.clone()),
         ..MetadataOptions::default()
@@ -345,7 +360,11 @@ async fn open_metadata(
         );
         report.truncated_bytes += bytes;
     }
-    Ok((dispatcher, peers, metadata))
+    Ok(OpenedMetadata {
+        dispatcher,
+        peers,
+        metadata,
+    })
 }
 
 /// The quorum's transport: sends Raft messages as peer notices.
@@ -391,7 +410,7 @@ async fn start_peers(
     for (node, address) in config.nodes.iter().filter(|(node, _)| *node != me) {
         peers.set_address(*node, address);
     }
-    let responses = serve(
+    let peer_server = serve(
         runtime.clone(),
         identity,
         listener,
@@ -399,7 +418,7 @@ async fn start_peers(
         Arc::clone(dispatcher),
         limit_monitor.clone(),
     );
-    runtime.spawn("peers", responses);
+    runtime.spawn("peers", peer_server);
     Ok(peers)
 }
 
