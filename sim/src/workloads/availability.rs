@@ -29,6 +29,10 @@ const NAME: &str = "availability";
 const TOPIC: &str = "available";
 const PARTITION_COUNT: i32 = 6;
 
+/// The topic whose leader is drained. [`TOPIC`] does not do: its mapping rule creates it as soon as there
+/// is a controller, which then leads all its partitions.
+const TRANSFERRED_TOPIC: &str = "transferred";
+
 /// The time after which writes must have resumed. A dead connection takes up to 13 s to replace.
 const RESUME_TIME: Duration = Duration::from_secs(20);
 
@@ -108,6 +112,9 @@ impl WorkloadPlan for AvailabilityPlan {
             .mapping_rules
             .push(format!("{}/# -> {TOPIC}", probe::PREFIX));
         setup.add_topic(TOPIC, PARTITION_COUNT, Vec::new());
+        if self.during == LastingFault::Transfer {
+            setup.add_topic(TRANSFERRED_TOPIC, PARTITION_COUNT, Vec::new());
+        }
     }
 }
 
@@ -190,7 +197,7 @@ async fn restart_with_slow_lookups(run: &Run, node: &Node, time: Duration) -> Re
 /// Drains a leader whose follower lacks a record, and changes a topic while the drain waits.
 async fn hold_transfer(run: &Rc<Run>, controller: u8) -> Result<(), Failure> {
     let found = (0..PARTITION_COUNT).find_map(|index| {
-        let state = run.cluster.partition(TOPIC, index)?;
+        let state = run.cluster.partition(TRANSFERRED_TOPIC, index)?;
         let leader = Some(state.leader?.0 as u8).filter(|it| *it != controller)?;
         let mut in_sync = state.in_sync.iter().map(|id| id.0 as u8);
         Some((
@@ -216,7 +223,11 @@ async fn hold_transfer(run: &Rc<Run>, controller: u8) -> Result<(), Failure> {
         let setting = ("max.message.bytes", Some("999999".to_owned()));
         let mut admin = Configurer::new(Rc::clone(run), NAME);
         let changed = admin
-            .alter((admin::TOPIC, TOPIC), setting, "workload.topic-altered")
+            .alter(
+                (admin::TOPIC, TRANSFERRED_TOPIC),
+                setting,
+                "workload.topic-altered",
+            )
             .await;
         let took = exec::now() - began;
         if changed.is_err() || took > CHANGE_TIME_MAX {
@@ -224,7 +235,7 @@ async fn hold_transfer(run: &Rc<Run>, controller: u8) -> Result<(), Failure> {
                 format!("a change of a topic took {took:?} during the drain of broker {leader}");
             return Err(Failure::liveness(CHANGES, what));
         }
-        if run.cluster.leads(leader, TOPIC, index) {
+        if run.cluster.leads(leader, TRANSFERRED_TOPIC, index) {
             run.marks.add("workload.change-overtook-transfer");
         }
         check_later(run, 1).await
@@ -254,7 +265,7 @@ async fn append_with_acks_1(run: &Rc<Run>, leader: u8, index: i32) {
         false,
         options.codec,
     );
-    let request = options.request([(TOPIC.to_owned(), index, batch)]);
+    let request = options.request([(TRANSFERRED_TOPIC.to_owned(), index, batch)]);
     if let Err(error) = Router::new(run, NAME)
         .call(leader, options.version, &request)
         .await
