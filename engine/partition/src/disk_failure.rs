@@ -6,17 +6,12 @@
 use std::time::Duration;
 
 use highwater_log::{Log, LogError, OpenOptions};
-use highwater_runtime::{DiskError, error};
+use highwater_runtime::{Backoff, DiskError, error};
 use highwater_types::Offset;
 
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{AckError, Offsets, Partition};
-
-/// How long an offline partition waits before it first tries to recover from disk. The pause
-/// doubles after each failed attempt, up to [`RECOVERY_PAUSE_MAX`].
-const RECOVERY_PAUSE: Duration = Duration::from_millis(500);
-const RECOVERY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// Why an offline partition stays offline.
 #[derive(Debug, thiserror::Error)]
@@ -54,10 +49,9 @@ impl Partition {
 
     /// Retries with backoff until the log is reopened. Batches that are not durable are rewritten.
     async fn recover(&self) {
-        let mut pause = RECOVERY_PAUSE;
+        let mut backoff = Backoff::OUTAGE;
         loop {
-            self.runtime.sleep(pause).await;
-            pause = (pause * 2).min(RECOVERY_PAUSE_MAX);
+            backoff.wait(&self.runtime).await;
             let group_commit = {
                 let mut state = self.lock();
                 if !state.lifecycle.is_offline() {

@@ -11,8 +11,10 @@
 #![forbid(unsafe_code)]
 
 mod address_cache;
+mod backoff;
 mod disk;
 mod handle;
+pub mod interval;
 mod kv;
 mod limit_monitor;
 mod limits;
@@ -32,6 +34,7 @@ pub mod task;
 mod volume;
 
 pub use address_cache::{AddressCache, LookupPlan, Resolved};
+pub use backoff::Backoff;
 pub use disk::{
     BLOCK_BYTES, DirEntry, DirectFile, DirectFileBackend, Disk, DiskBackend, DiskError,
     DiskErrorKind, DiskFuture, File, FileBackend, block_buffer,

@@ -10,18 +10,12 @@
 
 use std::time::Duration;
 
-use highwater_runtime::DiskError;
 use highwater_runtime::task::oneshot;
+use highwater_runtime::{Backoff, DiskError};
 
 use crate::error::ChangeError;
 use crate::message::Envelope;
 use crate::raft_log::RaftLogWriter;
-
-/// The backoff after the first failed write; it doubles up to [`BACKOFF_MAX`].
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-
-/// The maximum backoff between retries.
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// A Raft message or reply, held back until all earlier Raft log writes are fsynced.
 pub(super) enum HeldOutput {
@@ -76,7 +70,7 @@ pub(super) struct Writes {
     held_for_current: Vec<HeldOutput>,
     /// Waits for the next write.
     held_for_next: Vec<HeldOutput>,
-    backoff: Option<Backoff>,
+    retry: Option<Retry>,
 }
 
 #[derive(Clone, Copy)]
@@ -87,8 +81,8 @@ struct InFlight {
 }
 
 #[derive(Clone, Copy)]
-struct Backoff {
-    pause: Duration,
+struct Retry {
+    backoff: Backoff,
     until: Duration,
 }
 
@@ -140,7 +134,7 @@ impl Writes {
             last_durable: 0,
             held_for_current: Vec::new(),
             held_for_next: Vec::new(),
-            backoff: None,
+            retry: None,
         }
     }
 
@@ -155,12 +149,12 @@ impl Writes {
 
     /// Whether Raft log writes are currently failing.
     pub fn is_failing(&self) -> bool {
-        self.backoff.is_some()
+        self.retry.is_some()
     }
 
     /// Returns the time of the next retry while writes are failing.
     pub fn retry_at(&self) -> Option<Duration> {
-        let backoff = self.backoff.filter(|_| self.in_flight.is_none())?;
+        let backoff = self.retry.filter(|_| self.in_flight.is_none())?;
         Some(backoff.until)
     }
 
@@ -203,7 +197,7 @@ impl Writes {
                 released,
             };
         }
-        if self.backoff.is_some_and(|backoff| now < backoff.until) {
+        if self.retry.is_some_and(|backoff| now < backoff.until) {
             return Next::Wait;
         }
         let raft_log = self.raft_log.take().expect("no write is in flight");
@@ -243,7 +237,7 @@ impl Writes {
         let mut output = std::mem::take(&mut self.held_for_current);
         let Err(error) = outcome else {
             self.last_durable = number;
-            let was_failing = self.backoff.take().is_some();
+            let was_failing = self.retry.take().is_some();
             self.check();
             return WriteOutcome::Durable {
                 number,
@@ -263,12 +257,10 @@ impl Writes {
             self.check();
             return WriteOutcome::Fallback;
         }
-        let is_first = self.backoff.is_none();
-        let pause = self
-            .backoff
-            .map_or(BACKOFF_MIN, |last| (last.pause * 2).min(BACKOFF_MAX));
-        let until = now + pause;
-        self.backoff = Some(Backoff { pause, until });
+        let is_first = self.retry.is_none();
+        let mut backoff = self.retry.map_or(Backoff::PEER, |last| last.backoff);
+        let until = now + backoff.next_delay();
+        self.retry = Some(Retry { backoff, until });
         self.check();
         WriteOutcome::Failed { error, is_first }
     }

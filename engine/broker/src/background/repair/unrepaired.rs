@@ -3,11 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use highwater_runtime::Backoff;
 use highwater_types::{BrokerId, SegmentNo, TopicIdPartition};
-
-/// Initial and maximum backoff before a failed repair is retried.
-const BACKOFF: Duration = Duration::from_secs(5);
-const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// A sealed segment of a local replica.
 type Segment = (TopicIdPartition, SegmentNo);
@@ -21,20 +18,10 @@ pub(super) struct Unrepaired {
 /// Retry state of a segment that could not be repaired.
 struct RepairRetry {
     retry_at: Duration,
-    backoff: Duration,
+    backoff: Backoff,
     /// The other ISR members at the last attempt. A new member is tried immediately: it may have
     /// the only intact copy, and not for long.
     sources: Vec<BrokerId>,
-}
-
-impl RepairRetry {
-    fn check(&self) {
-        let (backoff, bounds) = (self.backoff, BACKOFF..=BACKOFF_MAX);
-        assert!(
-            bounds.contains(&backoff),
-            "backoff {backoff:?} is outside {bounds:?}"
-        );
-    }
 }
 
 impl Unrepaired {
@@ -72,13 +59,12 @@ impl Unrepaired {
         now: Duration,
     ) {
         let before = self.retries.get(&segment).map(|retry| retry.backoff);
-        let backoff = before.map_or(BACKOFF, |before| (before * 2).min(BACKOFF_MAX));
+        let mut backoff = before.unwrap_or(Backoff::BACKGROUND);
         let retry = RepairRetry {
-            retry_at: now + backoff,
+            retry_at: now + backoff.next_delay(),
             backoff,
             sources,
         };
-        retry.check();
         self.retries.insert(segment, retry);
     }
 }
@@ -94,7 +80,7 @@ mod tests {
     #[test]
     fn each_failure_doubles_the_backoff() {
         let (mut unrepaired, s) = (Unrepaired::default(), Duration::from_secs);
-        for (failed_at, retry_at) in [(0, 5), (5, 15), (15, 35)] {
+        for (failed_at, retry_at) in [(0, 1), (1, 3), (3, 7)] {
             unrepaired.record_failure(SEGMENT, Vec::new(), s(failed_at));
             assert_eq!(unrepaired.due(|_| Vec::new(), s(retry_at - 1)), []);
             assert_eq!(unrepaired.due(|_| Vec::new(), s(retry_at)), [SEGMENT]);
@@ -115,12 +101,14 @@ mod tests {
     #[test]
     fn the_backoff_is_capped_and_a_repair_resets_it() {
         let (mut unrepaired, now) = (Unrepaired::default(), Duration::ZERO);
-        for _ in 0..10 {
+        for _ in 0..12 {
             unrepaired.record_failure(SEGMENT, Vec::new(), now);
         }
-        assert_eq!(unrepaired.due(|_| Vec::new(), BACKOFF_MAX), [SEGMENT]);
+        let max = Backoff::BACKGROUND.max();
+        assert_eq!(unrepaired.due(|_| Vec::new(), max), [SEGMENT]);
         unrepaired.remove(SEGMENT);
         unrepaired.record_failure(SEGMENT, Vec::new(), now);
-        assert_eq!(unrepaired.due(|_| Vec::new(), BACKOFF), [SEGMENT]);
+        let first = Duration::from_secs(1);
+        assert_eq!(unrepaired.due(|_| Vec::new(), first), [SEGMENT]);
     }
 }

@@ -62,7 +62,6 @@ impl Work {
 
 impl PartitionJob for Uploader {
     const TASK_NAME: &str = "tier-upload";
-    const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
     fn tasks_max(&self) -> usize {
         self.ctx.settings().remote.uploads_max

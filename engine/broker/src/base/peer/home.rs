@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_channel::mpsc::UnboundedReceiver;
 use highwater_runtime::task::{Either, select_biased};
-use highwater_runtime::{Lock, NetError, Runtime};
+use highwater_runtime::{Backoff, Lock, NetError, Runtime};
 use highwater_types::BrokerId;
 
 use super::dial::{DIAL_LIMIT, dial};
@@ -20,36 +20,31 @@ use super::{CloseReason, Identity, PeerError};
 /// How often a node with a relayed connection tries a direct one.
 const DIRECT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Reconnect backoff after the first failure; each further failure doubles it.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-
-/// Maximum reconnect backoff.
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
-
 /// A request to establish a connection.
 pub(super) struct ConnectRequest {
     pub node: BrokerId,
     pub address: String,
     /// The connection's state; its send queue may already hold messages.
     pub wire: Arc<Wire>,
-    pub backoff: Arc<Backoff>,
+    pub reconnect: Arc<Reconnect>,
     /// `None` if the connection must be direct.
     pub routing: Option<Arc<Routing>>,
 }
 
-/// Reconnect backoff for one address. Times are those of [`Runtime::mono`].
+/// When one address may be dialled again. Times are those of [`Runtime::mono`].
 #[derive(Default)]
-pub(super) struct Backoff(Lock<BackoffState>);
+pub(super) struct Reconnect(Lock<ReconnectState>);
 
 #[derive(Clone, Copy, Default)]
-struct BackoffState {
-    len: Duration,
+struct ReconnectState {
+    /// `None` unless the last attempt has failed.
+    backoff: Option<Backoff>,
     until: Duration,
     /// The last connection may have become silent, although its handshake had worked.
     has_stalled: bool,
 }
 
-impl Backoff {
+impl Reconnect {
     fn left(&self, now: Duration) -> Duration {
         let state = self.0.lock();
         state.until.saturating_sub(now)
@@ -57,12 +52,11 @@ impl Backoff {
 
     fn grow(&self, now: Duration) {
         let mut state = self.0.lock();
-        state.len = (2 * state.len).clamp(BACKOFF_MIN, BACKOFF_MAX);
-        state.until = now + state.len;
+        state.until = now + state.backoff.get_or_insert(Backoff::PEER).next_delay();
     }
 
     fn clear(&self) {
-        *self.0.lock() = BackoffState::default();
+        *self.0.lock() = ReconnectState::default();
     }
 }
 
@@ -83,7 +77,7 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
         node,
         address,
         wire,
-        backoff: pause,
+        reconnect,
         routing,
     } = wanted;
     let dial_directly = async |is_suspect: bool| {
@@ -99,11 +93,11 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
         })
     };
     let dialed = async {
-        let left = pause.left(runtime.mono());
+        let left = reconnect.left(runtime.mono());
         if !left.is_zero() {
             runtime.sleep(left).await;
         }
-        let is_suspect = routing.is_some() && pause.0.lock().has_stalled;
+        let is_suspect = routing.is_some() && reconnect.0.lock().has_stalled;
         let error = match dial_directly(is_suspect).await {
             Err(error @ PeerError::Unreachable { .. }) => error,
             other => return other,
@@ -122,7 +116,7 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
         Either::First(()) => return,
         Either::Second(Ok(dialed)) => dialed,
         Either::Second(Err(error)) => {
-            pause.grow(runtime.mono());
+            reconnect.grow(runtime.mono());
             wire.end(error);
             return;
         }
@@ -145,13 +139,13 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
     let now = runtime.mono();
     // A node that accepts connections and closes them immediately gets the same backoff as one that
     // accepts none.
-    if now.saturating_sub(created) < BACKOFF_MAX {
-        pause.grow(now);
+    if now.saturating_sub(created) < Backoff::PEER.max() {
+        reconnect.grow(now);
     } else {
-        pause.clear();
+        reconnect.clear();
     }
     // If only the other end has noticed the silence, it has closed the connection.
-    pause.0.lock().has_stalled = matches!(
+    reconnect.0.lock().has_stalled = matches!(
         wire.ended(),
         Some(PeerError::Broken {
             reason: CloseReason::ReadTimeout | CloseReason::WriteTimeout | CloseReason::Closed,

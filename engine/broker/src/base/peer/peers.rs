@@ -16,7 +16,7 @@ use highwater_runtime::{Lock, LogLimiter, NetError, OnceSignal, Runtime, error};
 use highwater_types::{BrokerId, plant};
 
 use super::dial::{Dialed, dial};
-use super::home::{Backoff, ConnectRequest, run_connector};
+use super::home::{ConnectRequest, Reconnect, run_connector};
 use super::link::run_caller;
 use super::relay::dial_through;
 use super::wire::{Message, NOTICES_BYTES_MAX, PendingCall, Wire};
@@ -68,7 +68,7 @@ struct Node {
     wire: Option<Arc<Wire>>,
     /// The number of connections opened so far.
     links: u64,
-    backoff: Arc<Backoff>,
+    reconnect: Arc<Reconnect>,
 }
 
 /// The result of [`Peers::probe`].
@@ -174,7 +174,7 @@ impl Peers {
             wire: None,
             // Connection ids for one node are never reused.
             links: nodes.get(&node).map_or(0, |known| known.links),
-            backoff: Arc::default(),
+            reconnect: Arc::default(),
         };
         let old = nodes.insert(node, known);
         drop(nodes);
@@ -386,7 +386,7 @@ impl Peers {
             node: to,
             address: node.address.clone(),
             wire: Arc::clone(&wire),
-            backoff: Arc::clone(&node.backoff),
+            reconnect: Arc::clone(&node.reconnect),
             routing: self.routing.clone(),
         });
         Ok(wire)

@@ -10,12 +10,10 @@ use std::time::Duration;
 use highwater_metadata::{CATCH_UP_TIMEOUT, LeaderPreparer, LeaderTransfers};
 use highwater_protocol_peer::{Handlers, PrepareTransfer};
 use highwater_runtime::task::{LocalBoxFuture, join_all, timeout};
-use highwater_runtime::warn;
+use highwater_runtime::{Backoff, warn};
 use highwater_types::{BrokerId, plant};
 
 use crate::base::context::BrokerContext;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Both sides of [`PrepareTransfer`].
 pub(crate) struct TransferPreparer {
@@ -70,9 +68,10 @@ impl TransferPreparer {
             join_all(calls.collect())
         };
         let ready = async {
+            let mut backoff = Backoff::FAILOVER;
             while calls().await.contains(&false) {
                 runtime.mark("transfer.followers-behind");
-                runtime.sleep(POLL_INTERVAL).await;
+                backoff.wait(runtime).await;
             }
         };
         let left = deadline.saturating_sub(runtime.mono());

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_log::CleanError;
 use highwater_partition::{Partition, PassReport, ReadySet};
-use highwater_runtime::{info, warn};
+use highwater_runtime::{Backoff, info, warn};
 
 use super::{Attempt, Outcome, PartitionJob};
 use crate::base::catalog::TopicEntry;
@@ -27,8 +27,7 @@ impl LogCleaner {
 
 impl PartitionJob for LogCleaner {
     const TASK_NAME: &str = "clean";
-    const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-    const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(600);
+    const BACKOFF: Backoff = Backoff::BACKGROUND;
 
     fn interval(&self) -> Duration {
         Duration::from_millis(self.ctx.settings().cleaner.backoff_ms)

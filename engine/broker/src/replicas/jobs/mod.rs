@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_partition::{Partition, ReadySet};
+use highwater_runtime::Backoff;
 
 use crate::base::catalog::TopicEntry;
 
@@ -18,10 +19,8 @@ pub(crate) trait PartitionJob: 'static {
     /// The name of the tasks that run the job.
     const TASK_NAME: &str;
 
-    /// For how long a partition is skipped after a failure. Each further failure doubles it, up to
-    /// [`PartitionJob::RETRY_BACKOFF_MAX`].
-    const RETRY_BACKOFF: Duration = Duration::from_secs(10);
-    const RETRY_BACKOFF_MAX: Duration = Self::RETRY_BACKOFF;
+    /// For how long a partition is skipped after failures.
+    const BACKOFF: Backoff = Backoff::OUTAGE;
 
     /// The maximum number of partitions on which the job runs at the same time.
     fn tasks_max(&self) -> usize {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use highwater_runtime::Backoff;
 use highwater_types::{TopicIdPartition, strict_checks};
 
 use super::{Attempt, Outcome};
@@ -15,34 +16,28 @@ use super::{Attempt, Outcome};
 ///  idle -- add --> waiting -- take --> running -- finish --> idle, or backing off
 /// ```
 ///
-/// Invariants: each waiting partition is active and is queued once, and each backoff is between
-/// `backoff_min` and `backoff_max`.
+/// Invariant: each waiting partition is active and is queued once.
 pub(super) struct JobQueue {
     waiting: VecDeque<TopicIdPartition>,
     /// The partitions that are waiting or running.
     active: BTreeSet<TopicIdPartition>,
     failed: BTreeMap<TopicIdPartition, Retry>,
-    backoff_min: Duration,
-    backoff_max: Duration,
+    /// The backoff of a partition before its first failure.
+    backoff: Backoff,
 }
 
 struct Retry {
     at: Duration,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl JobQueue {
-    pub(super) fn new(backoff_min: Duration, backoff_max: Duration) -> Self {
-        assert!(
-            backoff_min <= backoff_max,
-            "the first backoff {backoff_min:?} exceeds the maximum {backoff_max:?}"
-        );
+    pub(super) fn new(backoff: Backoff) -> Self {
         Self {
             waiting: VecDeque::new(),
             active: BTreeSet::new(),
             failed: BTreeMap::new(),
-            backoff_min,
-            backoff_max,
+            backoff,
         }
     }
 
@@ -88,10 +83,8 @@ impl JobQueue {
             Outcome::Skipped => {}
             Outcome::Failed => {
                 let before = self.failed.get(&key).map(|retry| retry.backoff);
-                let backoff = before.map_or(self.backoff_min, |backoff| {
-                    (backoff * 2).min(self.backoff_max)
-                });
-                let at = now + backoff;
+                let mut backoff = before.unwrap_or(self.backoff);
+                let at = now + backoff.next_delay();
                 self.failed.insert(key, Retry { at, backoff });
             }
         }
@@ -127,13 +120,6 @@ impl JobQueue {
             "{distinct:?} wait, but only {:?} are active",
             self.active
         );
-        let bounds = self.backoff_min..=self.backoff_max;
-        for (key, Retry { backoff, .. }) in &self.failed {
-            assert!(
-                bounds.contains(backoff),
-                "the backoff {backoff:?} of {key:?} is outside {bounds:?}"
-            );
-        }
     }
 }
 
@@ -148,7 +134,7 @@ mod tests {
     const NOW: Duration = Duration::ZERO;
 
     fn queue() -> JobQueue {
-        JobQueue::new(Duration::from_secs(2), Duration::from_secs(5))
+        JobQueue::new(Backoff::BACKGROUND)
     }
 
     #[test]
@@ -172,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_backoff_doubles_up_to_its_maximum_and_ends_with_progress() {
+    fn the_backoff_doubles_and_ends_with_progress() {
         let mut queue = queue();
         let mut run = |secs, outcome| {
             let now = Duration::from_secs(secs);
@@ -181,8 +167,8 @@ mod tests {
             queue.finish(key, outcome, now);
             Some(attempt)
         };
-        let failed_at = (0..16).filter(|secs| run(*secs, Outcome::Failed).is_some());
-        assert_eq!(failed_at.collect::<Vec<_>>(), [0, 2, 6, 11]);
+        let failed_at = (0..15).filter(|secs| run(*secs, Outcome::Failed).is_some());
+        assert_eq!(failed_at.collect::<Vec<_>>(), [0, 1, 3, 7]);
         assert_eq!(run(16, Outcome::Progress), Some(Attempt::Retry));
         assert_eq!(run(16, Outcome::Progress), Some(Attempt::First));
     }

@@ -36,7 +36,7 @@ impl<J: PartitionJob> JobRunner<J> {
         let this = Rc::new(Self {
             ctx,
             job,
-            queue: RefCell::new(JobQueue::new(J::RETRY_BACKOFF, J::RETRY_BACKOFF_MAX)),
+            queue: RefCell::new(JobQueue::new(J::BACKOFF)),
             task_count: Cell::new(0),
         });
         let runtime = &this.ctx.runtime;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_partition::Partition;
 use highwater_record::CrcSeed;
-use highwater_runtime::{DiskError, WriteClass, warn};
+use highwater_runtime::{Backoff, DiskError, WriteClass, warn};
 use highwater_types::{Knob, Offset};
 
 use super::builder::Builder;
@@ -40,8 +40,7 @@ enum Durability {
 
 impl PartitionJob for Indexer {
     const TASK_NAME: &str = "index-keys";
-    const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-    const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(60);
+    const BACKOFF: Backoff = Backoff::BACKGROUND;
 
     fn interval(&self) -> Duration {
         Duration::from_millis(500)

@@ -17,15 +17,11 @@ use std::time::Duration;
 use highwater_coordinator::machine::{AppendId, Effect, Loader, Machine, Now, Signal, Token};
 use highwater_partition::{Ack, Partition};
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{LimitMonitor, Lock, LogLimiter, Observation, Runtime, error};
+use highwater_runtime::{Backoff, LimitMonitor, Lock, LogLimiter, Observation, Runtime, error};
 use highwater_types::LeaderEpoch;
 
 use super::{CoordinatorError, EventOf, Service};
 use crate::{Broker, StateQuota, WritePriority};
-
-/// The backoff after a call failed. It doubles up to the maximum.
-const CALL_BACKOFF_MIN: Duration = Duration::from_millis(10);
-const CALL_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 type ResponseOf<S> = <<S as Service>::Machine as Machine>::Response;
 type CallOf<S> = <<S as Service>::Machine as Machine>::Call;
@@ -308,7 +304,7 @@ impl<S: Service> Shard<S> {
 
     /// Makes `call` until it has a result, or the machine of `generation` is unloaded.
     async fn call(self: Arc<Self>, generation: u64, call: CallOf<S>) {
-        let mut backoff = CALL_BACKOFF_MIN;
+        let mut backoff = Backoff::FAILOVER;
         while self.state.lock().generation == generation
             && let Some(broker) = self.broker.upgrade()
         {
@@ -321,8 +317,7 @@ impl<S: Service> Shard<S> {
             }
             drop(broker);
             self.runtime.mark("coordinator.call-retried");
-            self.runtime.sleep(backoff).await;
-            backoff = CALL_BACKOFF_MAX.min(2 * backoff);
+            backoff.wait(&self.runtime).await;
         }
     }
 

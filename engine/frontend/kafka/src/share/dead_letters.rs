@@ -20,7 +20,7 @@ use highwater_metadata::settings::DeadLetterConfig;
 use highwater_partition::{DelayedFetch, Partition};
 use highwater_protocol_peer::{AppendOutcome, PEER_FRAME_BYTES_MAX, PeerRejection};
 use highwater_runtime::task::{Semaphore, oneshot};
-use highwater_runtime::{LogLimiter, warn};
+use highwater_runtime::{Backoff, LogLimiter, warn};
 use highwater_types::{DeliveryFailure, Offset, Principal, TopicIdPartition};
 
 use super::cached_partition::CachedPartition;
@@ -30,9 +30,6 @@ use crate::client::truncated;
 use batch::{BATCH_BYTES, DeadLetterBatch};
 pub(crate) use resume::{load_share_partitions, resume_dead_letters};
 use rights::{AuthorQuotas, Denial};
-
-const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(50);
-const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Failures are reported once they have lasted this long, so that a leader change is not.
 const REPORT_DELAY: Duration = Duration::from_secs(5);
@@ -117,6 +114,7 @@ impl DeadLetterWriter {
         let mut progress_at = runtime.mono();
         // Until then a quota counts as the problem, although it lets a batch pass now and then.
         let mut throttled_until = Duration::ZERO;
+        let mut backoff = Backoff::PEER;
         let mut last_denial = None;
         loop {
             let source = broker.catalog().with_key(self.cached.key).cloned()?;
@@ -166,10 +164,9 @@ impl DeadLetterWriter {
                     self.report(&config, &source, &error);
                 }
                 self.cached.verify_if_old(runtime.mono());
-                runtime
-                    .sleep(waited.clamp(RETRY_BACKOFF_MIN, RETRY_BACKOFF_MAX))
-                    .await;
+                backoff.wait(runtime).await;
             } else {
+                backoff = Backoff::PEER;
                 if runtime.mono() >= throttled_until {
                     progress_at = runtime.mono();
                     *self.cached.dead_letter_problem.lock() = None;

@@ -8,7 +8,7 @@ use highwater_broker::access::Router;
 use highwater_metadata::settings::ShareOffsetReset;
 use highwater_partition::{DelayedFetch, Isolation, OffsetError, Partition};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{Charge, Runtime, warn};
+use highwater_runtime::{Backoff, Charge, Runtime, warn};
 use highwater_types::{
     Knob, Offset, Principal, ShareLoadId, ShareState, ShareStateRequest, ShareStateResponse, plant,
 };
@@ -26,8 +26,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a call is retried: longer than a coordinator failover, and shorter than the default
 /// request timeout of clients.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(20);
-const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(300);
 
 /// An unused share partition is unloaded after this time.
 const IDLE_TIMEOUT: Knob<Duration> = Knob::new("share.partition.idle.ms", Duration::from_secs(60));
@@ -94,7 +92,7 @@ impl Persister {
                 },
                 Err(failure) => {
                     // The waiting requests start the next load as soon as this one is gone.
-                    self.runtime().sleep(RETRY_BACKOFF_MAX).await;
+                    self.runtime().sleep(Backoff::FAILOVER.max()).await;
                     Err(failure)
                 }
             }
@@ -265,7 +263,7 @@ impl Persister {
             .ok_or(Failure::Unknown)?;
         let router = Router::shared(Arc::clone(&frontend.broker));
         let retried = Box::pin(async {
-            let mut backoff = RETRY_BACKOFF_MIN;
+            let mut backoff = Backoff::FAILOVER;
             loop {
                 let permit = frontend
                     .share
@@ -282,8 +280,7 @@ impl Persister {
                 }
                 drop(permit);
                 self.runtime().mark("share-group.call-retried");
-                self.runtime().sleep(backoff).await;
-                backoff = RETRY_BACKOFF_MAX.min(backoff * 2);
+                backoff.wait(self.runtime()).await;
             }
         });
         match timeout(self.runtime(), RETRY_TIMEOUT, retried)

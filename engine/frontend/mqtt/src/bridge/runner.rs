@@ -5,7 +5,7 @@
 //! ```
 //! The session is offline while the remote broker is unreachable, and a failed attempt writes nothing.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::bridges::BridgeDefinition;
 use highwater_protocol_mqtt::{Connect, ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{LogLimiter, info, warn};
+use highwater_runtime::{Backoff, LogLimiter, info, warn};
 use highwater_types::{SessionKey, plant};
 
 use super::TICK;
@@ -31,9 +31,6 @@ use crate::session::{ClientOptions, End, Subscription};
 use crate::store;
 use crate::store::backlog::with_backlogs;
 
-/// The pause after a failure. It doubles up to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A connection counts as healthy after this long.
 const STABLE: Duration = Duration::from_secs(1);
 /// One count of the backlog reads the log for this long at most, and is followed by a pause of
@@ -56,7 +53,7 @@ pub(super) struct BridgeRunner {
     renew_at: Cell<Duration>,
     /// The address in use: 0 for that of the URL, and then the fallbacks.
     address_index: Cell<usize>,
-    backoff: Cell<Duration>,
+    backoff: RefCell<Backoff>,
     log: LogLimiter,
 }
 
@@ -68,7 +65,7 @@ impl BridgeRunner {
             client_id: format!("{BRIDGE_ID_PREFIX}{}", definition.name).into(),
             renew_at: Cell::default(),
             address_index: Cell::new(0),
-            backoff: Cell::new(BACKOFF_MIN),
+            backoff: RefCell::new(Backoff::OUTAGE),
             log: LogLimiter::default(),
         }
     }
@@ -279,7 +276,7 @@ impl BridgeRunner {
                 .is_some()
             {
                 info!(runtime, "MQTT bridge {name} is connected to {address}");
-                self.backoff.set(BACKOFF_MIN);
+                self.backoff.replace(Backoff::OUTAGE);
             }
             self.update(|it| {
                 it.is_connected = is_connected;
@@ -347,12 +344,8 @@ impl BridgeRunner {
                 "MQTT bridge {name} to {address}: {failure}. It keeps trying"
             );
         }
-        runtime
-            .sleep(
-                self.backoff
-                    .replace(BACKOFF_MAX.min(2 * self.backoff.get())),
-            )
-            .await;
+        let delay = self.backoff.borrow_mut().next_delay();
+        runtime.sleep(delay).await;
     }
 
     /// Never completes.

@@ -6,10 +6,10 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
 
 use highwater_protocol_mqtt::QoS;
 use highwater_record::MqttFields;
+use highwater_runtime::Backoff;
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use super::Connection;
@@ -20,10 +20,6 @@ use crate::filter::{is_presence, topic_filter};
 use crate::mapping::Message;
 use crate::session::Rejection;
 use crate::store::presence::list_online;
-
-/// The pause after presence could not start. It doubles up to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
-const BACKOFF_MAX: Duration = Duration::from_secs(4);
 
 /// The client's address as presence records have it.
 pub(super) fn address(peer: SocketAddr) -> String {
@@ -49,7 +45,7 @@ pub(super) fn is_due(connection: &Connection) -> bool {
 pub(super) async fn start(connection: Rc<Connection>) -> Result<(), Rejection> {
     let hub = &connection.hub;
     let principal = connection.subscriber.identity.owner();
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = Backoff::OUTAGE;
     while is_due(&connection) {
         let attempt = hub
             .presence_starts
@@ -58,8 +54,7 @@ pub(super) async fn start(connection: Rc<Connection>) -> Result<(), Rejection> {
             hub.runtime().mark("mqtt.presence-started-late");
             connection.lacks_presence.set(false);
         } else {
-            hub.runtime().sleep(backoff).await;
-            backoff = BACKOFF_MAX.min(2 * backoff);
+            backoff.wait(hub.runtime()).await;
         }
     }
     Ok(())

@@ -4,11 +4,11 @@
 use std::cell::Cell;
 use std::fmt::{Display, Write};
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use highwater_metadata::state::RETAINED_TOPIC;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Publish, QoS, Version, topic};
+use highwater_runtime::Backoff;
 
 use super::Connection;
 use crate::delivery::replay;
@@ -19,10 +19,6 @@ use crate::session::{Outgoing, Reference, Rejection, ReplayEnd, Session};
 
 /// The topic name of the message that follows the history. No client can publish to it.
 const END_TOPIC: &str = "$replay/end";
-
-/// The pause between two checks for the end of the history. It doubles up to the maximum.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Ends the history of the new or resumed replay `filter` at `offsets`.
 pub(super) fn end_at(
@@ -101,10 +97,9 @@ pub(super) fn put_properties(
 /// Sends [`END_TOPIC`] for each replay that awaits it. This polls, because the tailer does not wake
 /// a subscriber when it passes records that do not match.
 pub(super) async fn notify_ends(connection: Rc<Connection>) -> Result<(), Rejection> {
-    let mut pause = PAUSE_MIN;
+    let mut backoff = Backoff::FAILOVER;
     while !notify_reached_ends(&connection) {
-        connection.hub.runtime().sleep(pause).await;
-        pause = PAUSE_MAX.min(2 * pause);
+        backoff.wait(connection.hub.runtime()).await;
     }
     Ok(())
 }

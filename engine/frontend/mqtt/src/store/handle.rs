@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::access::Router;
+use highwater_runtime::Backoff;
 use highwater_sasl::CredentialTag;
 use highwater_types::{
     AcquireSession, ConnectionEnd, ConnectionId, SaveSession, SessionInfo, SessionKey,
@@ -17,10 +18,6 @@ use crate::peer::SessionOperation;
 
 /// How long the coordinator may take to respond. It gives up on a write after five seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);
-
-/// The pause after a failed request. It doubles up to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 /// The owner's side of a session. Its methods retry until the broker stops, and are cancel safe.
 pub(crate) struct SessionHandle {
@@ -118,7 +115,7 @@ impl SessionHandle {
             expiry_s,
             will,
         };
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::FAILOVER;
         while is_wanted() && !router.broker().is_stopping() {
             let request = SessionRequest::Acquire(acquire.clone());
             let response = send(router, (self.partition, &self.key), request).await;
@@ -138,7 +135,7 @@ impl SessionHandle {
                 SessionResponse::TooManySessions => return Err(AcquireError::TooManySessions),
                 SessionResponse::TooManyBytes => return Err(AcquireError::TooManyBytes),
                 SessionResponse::Fenced => break,
-                _ => back_off(router, &mut backoff).await,
+                _ => backoff.wait(router.broker().runtime()).await,
             }
         }
         Err(AcquireError::Abandoned)
@@ -178,7 +175,7 @@ impl SessionHandle {
     /// Binds the will, if any, to the password of a re-authentication. Otherwise the will would be
     /// discarded when the grace period of the previous password ends.
     pub(crate) async fn replace_will_credential(&self, router: &Router, tag: CredentialTag) {
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::FAILOVER;
         while self.has_will && !router.broker().is_stopping() {
             let request = SessionRequest::ReplaceWillCredential {
                 connection: self.connection,
@@ -186,7 +183,7 @@ impl SessionHandle {
             };
             match send(router, (self.partition, &self.key), request).await {
                 SessionResponse::Saved | SessionResponse::Fenced => break,
-                _ => back_off(router, &mut backoff).await,
+                _ => backoff.wait(router.broker().runtime()).await,
             }
         }
     }
@@ -212,7 +209,7 @@ impl SessionHandle {
         router: &Router,
         request: &SaveSession,
     ) -> Result<bool, SaveError> {
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::FAILOVER;
         while !router.broker().is_stopping() {
             let request = SessionRequest::Save(request.clone());
             match send(router, (self.partition, &self.key), request).await {
@@ -223,7 +220,7 @@ impl SessionHandle {
                     router.broker().runtime().mark("mqtt.session-fenced");
                     break;
                 }
-                _ => back_off(router, &mut backoff).await,
+                _ => backoff.wait(router.broker().runtime()).await,
             }
         }
         Err(SaveError::Fenced)
@@ -283,9 +280,4 @@ pub(super) async fn send(
     let call = SessionOperation { key, request };
     let response = Box::pin(router.call_leader(partition, call, RESPONSE_TIMEOUT)).await;
     response.unwrap_or(SessionResponse::Unavailable)
-}
-
-async fn back_off(router: &Router, backoff: &mut Duration) {
-    router.broker().runtime().sleep(*backoff).await;
-    *backoff = BACKOFF_MAX.min(2 * *backoff);
 }

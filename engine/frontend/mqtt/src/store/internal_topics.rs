@@ -1,25 +1,22 @@
 //! Creates the internal topics ahead of the first CONNECT, which otherwise has to wait for that.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_broker::{Broker, access};
+use highwater_runtime::Backoff;
 
 use super::SessionStore;
 use crate::context::MqttContext;
 use crate::mapping::topics;
 
-/// Keeps the fsyncs of the creation away from the first requests after startup.
-const STARTUP_DELAY: Duration = Duration::from_millis(200);
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
-
 /// Runs until the topics exist. Does nothing on a broker without an MQTT listener. `mqtt.messages`
 /// is left to the first client that needs it, so that an operator can still create it.
 pub(crate) async fn create_early(ctx: Arc<MqttContext>, store: Arc<SessionStore>) {
-    let (broker, mut delay) = (&ctx.broker, STARTUP_DELAY);
+    let broker = &ctx.broker;
+    let mut backoff = Backoff::OUTAGE;
     loop {
-        broker.runtime().sleep(delay).await;
-        delay = BACKOFF_MAX.min(2 * delay);
+        // The first delay keeps the fsyncs of the creation away from the first requests after startup.
+        backoff.wait(broker.runtime()).await;
         if !ctx.has_listener() || broker.is_stopping() {
             return;
         }
