@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use highwater_quorum::Quorum;
-use highwater_runtime::task::{Either, oneshot, select_biased, timeout};
+use highwater_runtime::task::{Either, Notified, select_biased, timeout};
 use highwater_runtime::{DiskError, DiskErrorKind, Lock, Runtime};
 use highwater_types::{BrokerId, plant};
 use thiserror::Error;
@@ -138,7 +138,7 @@ enum Blocker {
     /// These partition leaders must be prepared.
     UnpreparedLeaders(LeaderTransfers),
     /// No controller is known until this metadata event, or a later one.
-    NoController(oneshot::Receiver<()>),
+    NoController(Notified),
 }
 
 /// How a command runs.
@@ -386,7 +386,7 @@ impl Metadata {
                 Blocker::NoController(event) => {
                     let remaining = deadline.saturating_sub(runtime.mono());
                     let event = timeout(runtime, remaining, event).await;
-                    let _ = event.ok_or(CommitError::NotController(None))?;
+                    event.ok_or(CommitError::NotController(None))?;
                 }
             }
         }
@@ -446,7 +446,7 @@ impl Metadata {
         let mut outcome = std::pin::pin!(outcome);
         loop {
             let update = {
-                let mut inner = self.shared.state_machine.lock();
+                let inner = self.shared.state_machine.lock();
                 if let Availability::DiskFailed(error) = inner.availability() {
                     return Err(CommitError::Offline(error));
                 }

@@ -15,7 +15,7 @@ use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use highwater_quorum::{Committed, Machine, Role};
-use highwater_runtime::task::oneshot;
+use highwater_runtime::task::{Notified, Notify, oneshot};
 use highwater_runtime::{DiskError, Lock, Observation, OnceSignal, Runtime};
 use highwater_types::{BrokerId, ClusterLevel, LevelRange, UnsupportedLevel, plant, strict_checks};
 
@@ -104,7 +104,8 @@ pub(crate) struct Inner {
     /// The incarnations recorded in the data directory, plus the current one. Empty if the
     /// directory records none.
     pub incarnations: Vec<u64>,
-    waiters: Vec<oneshot::Sender<()>>,
+    /// Notified at each metadata event.
+    events: Notify,
 }
 
 struct Proposal {
@@ -158,7 +159,7 @@ impl MetadataStateMachine {
             failure: None,
             responsive: BTreeSet::new(),
             incarnations: Vec::new(),
-            waiters: Vec::new(),
+            events: Notify::default(),
         };
         Self {
             me,
@@ -278,16 +279,12 @@ impl Inner {
 
     /// The number of callers waiting for an event plus the number of pending proposals.
     pub(crate) fn waiter_count(&self) -> usize {
-        self.waiters.len() + self.proposals.len()
+        self.events.waiter_count() + self.proposals.len()
     }
 
-    /// Returns a receiver that completes at the next metadata event.
-    pub(crate) fn wait(&mut self) -> oneshot::Receiver<()> {
-        let (sender, receiver) = oneshot::channel();
-        // Drop cancelled waiters. Most time out, and on an idle cluster no event removes them.
-        self.waiters.retain(|waiter| !waiter.is_canceled());
-        self.waiters.push(sender);
-        receiver
+    /// Completes at the next metadata event.
+    pub(crate) fn wait(&self) -> Notified {
+        self.events.notified()
     }
 
     /// Runs `command` on the latest state. [`Inner::availability`] must have shown that this node
@@ -397,11 +394,8 @@ impl Inner {
     }
 
     /// Wakes all callers waiting for a metadata event.
-    pub(crate) fn wake(&mut self) {
-        for waiter in self.waiters.drain(..) {
-            // The waiter may have been cancelled.
-            let _ = waiter.send(());
-        }
+    pub(crate) fn wake(&self) {
+        self.events.notify_all();
     }
 }
 
@@ -546,25 +540,4 @@ impl Machine for MetadataStateMachine {
 fn without_acls(mut records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
     records.retain(|record| !matches!(record, MetadataRecord::AclChanged { .. }));
     records
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cancelled_waiters_are_removed() {
-        let state_machine =
-            MetadataStateMachine::new(BrokerId(1), LevelRange::RELEASED, Arc::default(), None);
-        let waits = state_machine.lock().wait();
-        for _ in 0..10_000 {
-            drop(state_machine.lock().wait());
-        }
-        assert_eq!(
-            state_machine.lock().waiters.len(),
-            2,
-            "one waits, and one gave up last"
-        );
-        drop(waits);
-    }
 }

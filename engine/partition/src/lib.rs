@@ -91,7 +91,7 @@ pub use metrics::{
 };
 pub use offsets::Offsets;
 pub use packing::{PackedSizes, batch_codec, batch_codec_of, segment_compression};
-pub use packing_pressure::{PACKER_POLL_INTERVAL, PackerSignal, Pressure};
+pub use packing_pressure::{PackerSignal, Pressure};
 pub use partition::{Partition, PartitionConfig};
 pub use read::{
     EncodedOptions, EpochFence, Isolation, Lookup, PageCacheLoad, ReadBudget, Readable,

@@ -161,7 +161,8 @@ impl Partition {
     /// See [`CleanError`]. A corrupt segment has been queued for repair.
     pub async fn pack_segment(&self) -> Result<Option<PackedSizes>, CleanError> {
         let packed = self.try_pack_segment().await;
-        self.lock().packing.has_failed = !matches!(packed, Ok(_) | Err(CleanError::Changed));
+        self.lock()
+            .finish_packing(!matches!(packed, Ok(_) | Err(CleanError::Changed)));
         packed
     }
 

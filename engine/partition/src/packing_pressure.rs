@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::time::Duration;
 
+use highwater_runtime::task::{Notify, timeout};
+use highwater_runtime::{Runtime, interval};
 use highwater_types::{BrokerId, Offset, ReplicaPosition, TopicId, TopicIdPartition};
 
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{Partition, ReadySet};
-
-/// How often a writer repeats [`Partition::awaits_packer`].
-pub const PACKER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How urgently the space of the plain segments is needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,12 +28,20 @@ pub enum Pressure {
 pub struct PackerSignal {
     /// Wakes the packer.
     pub wakeup: Arc<ReadySet>,
+    /// Notified when the packer has finished a segment, or has failed to.
+    progress: Notify,
     /// Whether the disk has no space even for packing and compaction.
     pub is_stopped: AtomicBool,
     disk_pressure: AtomicU8,
 }
 
 impl PackerSignal {
+    /// Completes when a writer should check [`Partition::awaits_packer`] again: after the packer's next
+    /// segment, or after [`interval::POLL`], because deleting segments can end the wait too.
+    pub async fn await_progress(&self, runtime: &Runtime) {
+        timeout(runtime, interval::POLL, self.progress.notified()).await;
+    }
+
     /// The pressure that follows from the free disk space.
     pub fn disk_pressure(&self) -> Pressure {
         [Pressure::Low, Pressure::High, Pressure::Critical]
@@ -145,13 +151,23 @@ impl Partition {
             let state = self.lock();
             state.wake_packer(end.min(state.offsets.high_watermark), state.packing_time())
         };
+        let packer = Arc::clone(&self.lock().config.packer);
         while must_wait() {
-            self.runtime.sleep(PACKER_POLL_INTERVAL).await;
+            packer.await_progress(&self.runtime).await;
         }
     }
 }
 
 impl ReplicaState {
+    /// Records the result of an attempt to pack a segment, and wakes the writers that wait for it.
+    pub(crate) fn finish_packing(&mut self, has_failed: bool) {
+        self.packing.has_failed = has_failed;
+        self.config.packer.progress.notify_all();
+        if self.refetch_at.is_some() {
+            self.notify_subscribers();
+        }
+    }
+
     /// The wall-clock time by which `segment.compression.delay.ms` is judged.
     pub(crate) fn packing_time(&self) -> i64 {
         match self.pressure() {

@@ -1,5 +1,6 @@
-//! Executor-independent async utilities: select, timeout, yield, channels and a semaphore.
+//! Executor-independent async utilities: select, timeout, yield, channels, notifications and a semaphore.
 
+mod notify;
 mod semaphore;
 
 use std::future::{Future, poll_fn};
@@ -10,6 +11,7 @@ use std::time::Duration;
 use crate::Runtime;
 
 pub use futures_channel::oneshot;
+pub use notify::{Notified, Notify};
 pub use semaphore::{Permit, Semaphore};
 
 /// A future that stays on its core.

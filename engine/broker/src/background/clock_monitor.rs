@@ -61,6 +61,7 @@ impl ClockMonitor {
             if step.from_ms.abs_diff(step.to_ms) <= CLOCK_TOLERANCE_MS || self.record(step).await {
                 let elapsed_ms = (runtime.mono() - began).as_millis() as u64;
                 runtime.set_wall_ms(step.to_ms.saturating_add_unsigned(elapsed_ms));
+                ctx.peer_clocks.changed.notify_all();
             }
             self.store_reading().await;
             runtime.sleep(TICK).await;
@@ -102,12 +103,7 @@ impl ClockMonitor {
         plant!("clock-step-not-recorded" => return true);
         let is_recorded = || self.last_step_ms() == Some(step.to_ms);
         if let Ok(Ok(())) = self.client.call(ReportClockStep(step), CALL_LIMIT).await {
-            let applied = async {
-                while !is_recorded() {
-                    timeout(runtime, TICK, ctx.metadata.next_event()).await;
-                }
-            };
-            timeout(runtime, CALL_LIMIT, applied).await;
+            timeout(runtime, CALL_LIMIT, ctx.metadata.wait_until(is_recorded)).await;
         }
         if !is_recorded() {
             return false;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use highwater_runtime::task::Notify;
 use highwater_types::{Knob, plant};
 
 use crate::base::context::BrokerContext;
@@ -56,6 +57,7 @@ pub(crate) struct Scheduler {
     connections: Arc<Connections>,
     /// Whether jobs are running: see [`Scheduler::await_idle`].
     is_busy: AtomicBool,
+    became_idle: Notify,
 }
 
 impl Scheduler {
@@ -75,6 +77,7 @@ impl Scheduler {
             follower_sessions: Arc::clone(follower_sessions),
             connections: Arc::clone(connections),
             is_busy: AtomicBool::new(false),
+            became_idle: Notify::default(),
         })
     }
 
@@ -102,6 +105,7 @@ impl Scheduler {
                 self.run_due_jobs(&mut done, &jobs).await;
             }
             self.is_busy.store(false, Ordering::SeqCst);
+            self.became_idle.notify_all();
             if ctx.is_stopping() {
                 return;
             }
@@ -111,9 +115,8 @@ impl Scheduler {
     /// Waits until the scheduler has finished its current jobs, so that nothing changes the logs
     /// while a clean shutdown checkpoints them.
     pub(crate) async fn await_idle(&self) {
-        while self.is_busy.load(Ordering::SeqCst) {
-            self.ctx.runtime.sleep(TICK / 10).await;
-        }
+        let is_idle = || !self.is_busy.load(Ordering::SeqCst);
+        self.became_idle.wait_until(is_idle).await;
     }
 
     async fn run_due_jobs(&self, done: &mut LastRun, jobs: &[PeriodicJob]) {

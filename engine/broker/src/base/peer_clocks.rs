@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_metadata::Metadata;
+use highwater_runtime::task::Notify;
 use highwater_runtime::{Lock, Runtime};
 use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, majority_limit, plant};
 
@@ -20,6 +21,8 @@ pub struct PeerClocks {
     readings: Lock<BTreeMap<BrokerId, Reading>>,
     /// The last time of a majority that this broker has found, or that another has reported.
     last_majority: Lock<Option<Reading>>,
+    /// Notified after a reading, and after this broker's clock was set to the agreed time.
+    pub changed: Notify,
 }
 
 #[derive(Clone, Copy)]
@@ -44,6 +47,7 @@ impl PeerClocks {
             started_at: runtime.mono(),
             readings: Lock::default(),
             last_majority: Lock::default(),
+            changed: Notify::default(),
         }
     }
 
@@ -59,6 +63,7 @@ impl PeerClocks {
         if let Some(majority_ms) = majority_ms {
             *self.last_majority.lock() = Some(reading(majority_ms));
         }
+        self.changed.notify_all();
     }
 
     /// The time on which the clocks of a majority of the brokers agree, if this broker has read such

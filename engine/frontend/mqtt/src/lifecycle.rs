@@ -14,7 +14,7 @@ use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::Handlers;
 use highwater_record::StagedBatch;
 use highwater_runtime::task::{LocalBoxFuture, timeout};
-use highwater_runtime::{Listener, warn};
+use highwater_runtime::{Listener, interval, warn};
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 use crate::context::availability::ISOLATION_GRACE;
@@ -99,7 +99,8 @@ impl MqttFrontend {
             let deadline = runtime.mono() + DRAIN_TIMEOUT;
             while !self.registry.is_empty() && runtime.mono() < deadline {
                 self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
-                runtime.sleep(Duration::from_millis(5)).await;
+                // A CONNECT that was admitted before the shutdown may register meanwhile.
+                timeout(runtime, interval::POLL, self.registry.await_empty()).await;
             }
         })
     }
@@ -188,14 +189,15 @@ impl MqttFrontend {
         }
     }
 
-    /// Asks how far the retained messages are copied: every [`TICK`], and at once if the retention
-    /// budget waits for the copy.
+    /// Asks how far the retained messages are copied: every [`TICK`], and at once if a deletion
+    /// waits for the copy.
     async fn refresh_retention_limits(self: Arc<Self>, router: Rc<Router>) {
         let broker = &self.ctx.broker;
         let awaited = &broker.retention_budget().limit_awaited;
         while !broker.is_stopping() {
             drop(awaited.take());
             self.retained.refresh_retention_limits(&router).await;
+            broker.retention_budget().limit_raised.notify_all();
             timeout(broker.runtime(), TICK, awaited.notified()).await;
         }
     }

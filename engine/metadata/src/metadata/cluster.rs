@@ -1,5 +1,6 @@
 //! Which node is the controller, and how far this node has applied its commits.
 
+use highwater_runtime::task::Notified;
 use highwater_types::{BrokerId, plant};
 
 use super::Metadata;
@@ -49,9 +50,20 @@ impl Metadata {
 
     /// Waits for the next metadata event: a commit, its publication on this broker, a controller
     /// change, or a disk failure or recovery.
-    pub async fn next_event(&self) {
-        let update = self.shared.state_machine.lock().wait();
-        // A dropped sender also counts as an event.
-        let _ = update.await;
+    ///
+    /// The wait begins with this call, not with the first poll.
+    pub fn next_event(&self) -> Notified {
+        self.shared.state_machine.lock().wait()
+    }
+
+    /// Waits until `condition` holds. It is checked at once, and after each metadata event.
+    pub async fn wait_until(&self, mut condition: impl FnMut() -> bool) {
+        while !condition() {
+            let event = self.next_event();
+            // The event may have come since the first check.
+            if !condition() {
+                event.await;
+            }
+        }
     }
 }

@@ -17,6 +17,7 @@ use highwater_partition::Status;
 use highwater_protocol_admin::health::DescribeHealth;
 use highwater_protocol_peer::{Handlers, Request};
 use highwater_runtime::Lock;
+use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, plant};
 
 use super::facts::{BrokerFacts, Brokers, ClusterFacts, Facts, TopicReports};
@@ -33,9 +34,6 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A broker whose last response is older counts as unreachable. One missed poll does not suffice.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(10);
-
-/// How often startup looks whether the clocks of the other brokers have been read.
-const CLOCK_WAIT_STEP: Duration = Duration::from_millis(2);
 
 /// For how long anonymous callers get the same report, unless the metadata changes.
 const CACHE_TIME: Duration = Duration::from_millis(250);
@@ -135,6 +133,7 @@ impl Monitor {
                         .observe(id, health.wall_ms, health.majority_wall_ms);
                 }
                 pending.update(|count| count - 1);
+                this.broker.peer_clocks().changed.notify_all();
             });
         }
         let clocks = self.broker.peer_clocks();
@@ -142,10 +141,7 @@ impl Monitor {
             (pending.get() == 0 || clocks.last_majority_time_ms().is_some())
                 && clocks.agreed_time_ms().abs_diff(runtime.wall_ms()) <= CLOCK_TOLERANCE_MS
         };
-        let deadline = runtime.mono() + POLL_TIMEOUT;
-        while !is_agreed() && runtime.mono() < deadline {
-            runtime.sleep(CLOCK_WAIT_STEP).await;
-        }
+        timeout(runtime, POLL_TIMEOUT, clocks.changed.wait_until(is_agreed)).await;
     }
 
     /// See [`crate::Server::health`].

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_remote::{ChunkTable, ClusterStore, Manifest, ObjectId};
-use highwater_runtime::task::{LocalBoxFuture, Semaphore, oneshot};
+use highwater_runtime::task::{LocalBoxFuture, Notify, Semaphore, oneshot};
 use highwater_runtime::{Lock, LruCache, ObjectError, Runtime};
 use highwater_types::{Knob, MemoryKind, Principal};
 
@@ -24,7 +24,6 @@ const DOWNLOADS_MAX: Knob<usize> = Knob::new("tier.downloads", 8);
 const UNPACKS_MAX: usize = 2;
 /// A principal with this many unfinished loads waits before it starts another.
 const LOADS_PER_PRINCIPAL_MAX: Knob<usize> = Knob::new("tier.principal.loads", 32);
-const BUSY_BACKOFF: Duration = Duration::from_millis(20);
 /// A failed load is not repeated for this long.
 const FAILURE_BACKOFF: Duration = Duration::from_millis(500);
 
@@ -69,6 +68,8 @@ pub(super) struct Loads {
     downloads: Semaphore,
     unpacks: Semaphore,
     running: Lock<Running>,
+    /// Notified when a principal that was at its limit of loads may start another.
+    below_limit: Notify,
 }
 
 #[derive(Default)]
@@ -94,6 +95,7 @@ impl Loads {
             downloads: Semaphore::new(DOWNLOADS_MAX.get()),
             unpacks: Semaphore::new(UNPACKS_MAX),
             running: Lock::default(),
+            below_limit: Notify::default(),
         })
     }
 
@@ -125,7 +127,7 @@ impl Loads {
         let (this, reader, mut running) = (Arc::clone(self), reader.cloned(), self.running.lock());
         let count = running.counts.entry(reader.clone()).or_default();
         if *count >= LOADS_PER_PRINCIPAL_MAX.get() {
-            return Miss::Loading(self.runtime.sleep(BUSY_BACKOFF));
+            return Miss::Loading(Box::pin(self.below_limit.notified()));
         }
         *count += 1;
         for part in &parts[1..] {
@@ -194,7 +196,11 @@ impl Loads {
             cache.insert((id, part), value.ok_or(now), ENTRY_BYTES + len);
             running.waiters.remove(&(id, part));
         }
-        if let Some(count @ 2..) = running.counts.remove(&reader) {
+        let count = running.counts.remove(&reader).unwrap_or(0);
+        if count >= LOADS_PER_PRINCIPAL_MAX.get() {
+            self.below_limit.notify_all();
+        }
+        if count > 1 {
             running.counts.insert(reader, count - 1);
         }
     }

@@ -43,7 +43,8 @@ pub struct DiskSpace {
     first_stopped: AtomicU8,
     /// Whether [`WriteClass::Replication`] is stopped. Shared with the partitions.
     pub(crate) critical: Arc<AtomicBool>,
-    pub(crate) packer: Arc<PackerSignal>,
+    /// What the partitions share with the packer.
+    pub packer: Arc<PackerSignal>,
     packs_all: AtomicBool,
     lacks_inodes: AtomicBool,
     /// Appended bytes, and the count at which the next check is due.

@@ -9,6 +9,7 @@ use highwater_metadata::MetadataState;
 use highwater_metadata::settings::BrokerSettings;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::ReplicaBudget;
+use highwater_runtime::task::Notify;
 use highwater_runtime::{Lock, Runtime};
 use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition, majority_limit, plant};
 
@@ -25,6 +26,8 @@ pub struct RetentionBudget {
     pub(crate) cleaning_due: Arc<ReadySet>,
     /// Notified while a deletion waits for [`crate::Frontend::retention_limit`].
     pub limit_awaited: Arc<ReadySet>,
+    /// A front end notifies it after it has raised such a limit.
+    pub limit_raised: Notify,
     /// Notified while a deletion will have to wait for [`RetentionBudget::set_inspected`].
     pub inspection_due: Arc<ReadySet>,
     pub(crate) exceeds_volume: AtomicBool,

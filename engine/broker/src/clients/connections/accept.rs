@@ -10,7 +10,10 @@ use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings;
-use highwater_runtime::{Listener, LogLimiter, NetError, Reader, Received, Runtime, Writer, warn};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{
+    Listener, LogLimiter, NetError, Reader, Received, Runtime, Writer, interval, warn,
+};
 use highwater_types::{LimitExceeded, Principal};
 
 use super::registry::LOGGED_IN;
@@ -26,7 +29,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// At the limit, new connections wait in the listen backlog, as in Kafka: those of a fleet that
 /// reconnects replace its old ones. They are rejected once none has found room for this long.
 const FULL_TIMEOUT: Duration = Duration::from_secs(2);
-const FULL_PAUSE: Duration = Duration::from_millis(10);
 
 /// The memory of an idle connection, and what each TLS library adds to it.
 const KAFKA_BYTES: u16 = 5 << 10;
@@ -45,6 +47,7 @@ impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.counters.open.sub(1);
         self.connections.registry.lock().release(&self.client);
+        self.connections.closed.notify_all();
     }
 }
 
@@ -138,13 +141,18 @@ impl Connections {
                 max,
             ));
             let deadline = *full_since.get_or_insert_with(|| runtime.mono()) + FULL_TIMEOUT;
-            while opened.is_none() {
+            loop {
+                let closed = self.closed.notified();
+                opened = self.open(peer, listener);
+                if opened.is_some() {
+                    break;
+                }
                 if runtime.mono() >= deadline {
                     self.log_max_connections(max, limit);
                     return None;
                 }
-                runtime.sleep(FULL_PAUSE).await;
-                opened = self.open(peer, listener);
+                // A raised limit, or a new connection that can be reclaimed, makes room too.
+                timeout(runtime, interval::POLL, closed).await;
             }
         }
         *full_since = None;

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use highwater_metadata::CredentialStatus;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Listener, Protocol};
+use highwater_runtime::task::Notify;
 use highwater_runtime::{Lock, LogLimiter, info};
 use highwater_sasl::Jwks;
 use highwater_types::{LimitExceeded, MemoryKind, Principal, plant};
@@ -34,6 +35,8 @@ const LOGIN_RESERVE_MAX: usize = 1_024;
 pub struct Connections {
     ctx: Arc<BrokerContext>,
     registry: Lock<Registry>,
+    /// Notified when a connection has left the registry.
+    closed: Notify,
     revocations: Arc<Revocations>,
     /// When the grace periods of open connections end, in milliseconds since the Unix epoch.
     grace_ends: Lock<BTreeSet<(i64, Principal)>>,
@@ -59,6 +62,7 @@ impl Connections {
             revocations: Revocations::new(ctx),
             grace_ends: Lock::default(),
             descriptors: usize::try_from(descriptors).unwrap_or(usize::MAX),
+            closed: Notify::default(),
             has_logins: AtomicBool::new(false),
             address_limits: Arc::default(),
             rejection_log: LogLimiter::default(),

@@ -7,16 +7,13 @@
 //! | certificate | a revocation list names its chain, or the truststore no longer has its entry |
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use highwater_metadata::CredentialStatus;
 use highwater_metadata::acl::Identity;
-use highwater_runtime::{ChainIds, Lock};
+use highwater_runtime::{ChainIds, Lock, OnceSignal};
 use highwater_sasl::{CredentialId, CredentialTag, Jwks, TokenKey};
 
 use crate::base::context::BrokerContext;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Whether this broker's files revoke a chain that was verified on the listener with this name.
 pub type CertificateCheck = Box<dyn Fn(&str, &ChainIds) -> bool + Send + Sync>;
@@ -27,6 +24,8 @@ pub struct Revocations {
     /// The keys that sign tokens, and when they were loaded, in ms since the Unix epoch.
     jwks: Lock<Option<(Arc<Jwks>, i64)>>,
     certificate_check: OnceLock<CertificateCheck>,
+    /// Set by [`Self::finish_loading`].
+    loaded: OnceSignal<()>,
 }
 
 /// The credentials of a login, in a form that may be stored and checked on any broker.
@@ -48,6 +47,7 @@ impl Revocations {
             ctx: Arc::clone(ctx),
             jwks: Lock::default(),
             certificate_check: OnceLock::new(),
+            loaded: OnceSignal::default(),
         })
     }
 
@@ -55,6 +55,7 @@ impl Revocations {
     /// [`Self::is_stored_login_revoked`] waits for logins with a token or a certificate.
     pub fn finish_loading(&self, certificate_check: CertificateCheck) {
         self.certificate_check.get_or_init(|| certificate_check);
+        self.loaded.set(());
     }
 
     /// The credentials of `who`, for something that outlives its connection.
@@ -77,8 +78,8 @@ impl Revocations {
     /// Whether any credential of the `login` of `user` is revoked.
     pub async fn is_stored_login_revoked(&self, user: &str, login: &StoredLogin) -> bool {
         let needs_files = login.token_key.is_some() || login.certificate.is_some();
-        while needs_files && self.certificate_check.get().is_none() {
-            self.ctx.runtime.sleep(POLL_INTERVAL).await;
+        if needs_files {
+            self.loaded.wait().await;
         }
         let metadata = &self.ctx.metadata;
         let is_deleted = |count| {

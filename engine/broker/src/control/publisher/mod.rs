@@ -9,13 +9,12 @@ mod retry_offline;
 mod topics;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_metadata::Commit;
 use highwater_metadata::settings::MajorityDefaults;
 use highwater_metadata::state::MetadataRecord;
-use highwater_runtime::Lock;
 use highwater_runtime::task::{LocalBoxFuture, oneshot, timeout};
+use highwater_runtime::{Lock, interval};
 use highwater_types::Principal;
 
 use crate::base::context::BrokerContext;
@@ -27,9 +26,6 @@ use crate::control::publisher::no_effect_log::NoEffectLog;
 use crate::replicas::logs::LogManager;
 use crate::replicas::replication::fetcher::ReplicaFetchers;
 use crate::replicas::replication::follower_fetch::FollowerSessions;
-
-/// The longest wait between two checks for committed changes.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Applies the metadata to the local replicas and the catalog.
 ///
@@ -96,12 +92,12 @@ impl MetadataPublisher {
     pub(crate) async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
         while !ctx.is_stopping() {
+            let event = ctx.metadata.next_event();
             if ctx.metadata.has_waiting_changes() {
                 self.publish().await;
             } else {
-                // A change that came between the check and this wait is seen after the pause at the
-                // latest.
-                timeout(&ctx.runtime, POLL_INTERVAL, ctx.metadata.next_event()).await;
+                // The timeout ends this task after a shutdown.
+                timeout(&ctx.runtime, interval::TICK, event).await;
             }
         }
     }

@@ -21,10 +21,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_partition::{PACKER_POLL_INTERVAL, Partition, ReadySet};
+use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Notice, PartitionFetchResponse, ReplicaFetch};
-use highwater_runtime::Lock;
 use highwater_runtime::task::{Either, select_biased};
+use highwater_runtime::{Lock, interval};
 use highwater_types::{BrokerId, FetchResult, Knob, ReplicaPosition, TopicIdPartition};
 
 use super::compression::decompress;
@@ -300,7 +300,8 @@ impl ReplicaFetchers {
             };
             session.followed.insert(key);
             if partition.awaits_packer() {
-                partition.refetch_after(PACKER_POLL_INTERVAL);
+                // The packer notifies the ready set earlier if it finishes a segment.
+                partition.refetch_after(interval::POLL);
                 continue;
             }
             let is_in_budget = || {

@@ -7,13 +7,13 @@ use std::time::Duration;
 use highwater_metadata::settings::{Compression, Configs};
 use highwater_metadata::{NewTopic, Topic};
 use highwater_record::StagedBatch;
+use highwater_runtime::task::timeout;
 use highwater_types::{Offset, TopicIdPartition};
 
 use crate::Broker;
 
 /// How long the creation of a topic waits for the activation of the configured rules.
 const RULES_TIMEOUT: Duration = Duration::from_secs(2);
-const RULES_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Whether `name` is such a topic, by the active rules or by those that are about to replace them.
 pub fn includes(broker: &Broker, name: &str) -> bool {
@@ -40,12 +40,14 @@ pub fn new_topic(broker: &Broker, name: &str) -> NewTopic {
 /// Waits briefly until the configured rules are active, so that they apply to a new topic from
 /// offset 0. The first clients of a new cluster can arrive before that.
 pub async fn await_rules(broker: &Broker) {
-    let deadline = broker.runtime().mono() + RULES_TIMEOUT;
-    while *broker.metadata().state().mapping().rules() != broker.settings().mqtt_mapping_rules
-        && broker.runtime().mono() < deadline
-    {
-        broker.runtime().sleep(RULES_POLL_INTERVAL).await;
-    }
+    let metadata = broker.metadata();
+    let are_active = || *metadata.state().mapping().rules() == broker.settings().mqtt_mapping_rules;
+    timeout(
+        broker.runtime(),
+        RULES_TIMEOUT,
+        metadata.wait_until(are_active),
+    )
+    .await;
 }
 
 /// Makes one attempt to create those of `names` that are such topics and do not exist.

@@ -7,6 +7,7 @@ use highwater_metadata::settings::Durability;
 use highwater_partition::Partition;
 use highwater_protocol_peer::{Append, AppendOutcome, PeerRejection, Response};
 use highwater_record::{FrameView, Producer};
+use highwater_runtime::task::timeout;
 use highwater_types::{
     LeaderEpoch, Offset, Position, ProducerIdAndEpoch, RoutingEpoch, TopicIdPartition,
 };
@@ -17,7 +18,6 @@ use crate::Broker;
 
 /// How long an operation waits for the metadata of a routing epoch.
 const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
-const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The routing epoch of the stored `batch`; `None` if its producer chose the partition.
 pub(super) fn of_batch(batch: &[u8]) -> Option<RoutingEpoch> {
@@ -32,16 +32,15 @@ pub(super) fn current(broker: &Broker) -> RoutingEpoch {
 
 /// Waits briefly until the metadata of `broker` has reached `epoch`. Returns whether it has.
 pub async fn await_routing_epoch(broker: &Broker, epoch: RoutingEpoch) -> bool {
-    let mut waited = Duration::ZERO;
-    while epoch > RoutingEpoch::default() && current(broker) < epoch {
-        if waited >= METADATA_TIMEOUT {
-            return false;
-        }
-        broker.runtime().mark("access.routing-epoch-awaited");
-        broker.runtime().sleep(METADATA_POLL_INTERVAL).await;
-        waited += METADATA_POLL_INTERVAL;
+    let is_reached = || epoch == RoutingEpoch::default() || current(broker) >= epoch;
+    if is_reached() {
+        return true;
     }
-    true
+    broker.runtime().mark("access.routing-epoch-awaited");
+    let reached = broker.metadata().wait_until(is_reached);
+    timeout(broker.runtime(), METADATA_TIMEOUT, reached)
+        .await
+        .is_some()
 }
 
 /// Returns a committed offset of the partition `key` that is above all records, past and future, of

@@ -14,6 +14,7 @@ mod single;
 
 use std::sync::Arc;
 
+use highwater_runtime::task::Notify;
 use highwater_runtime::{LimitMonitor, Lock, Table};
 use highwater_types::MemoryKind;
 
@@ -25,6 +26,8 @@ pub use single::SingleRecord;
 pub(crate) struct Forwarding {
     /// Bytes of in-flight forwarded Produce requests.
     forwarded: Table,
+    /// Notified when such a request has released its bytes.
+    released: Arc<Notify>,
     /// Keeps forwarded batches in order.
     lines: Arc<Lock<ForwardOrder>>,
     /// Produce requests forwarded by other nodes that are being appended here.
@@ -35,6 +38,7 @@ impl Forwarding {
     pub(crate) fn new(monitor: &LimitMonitor) -> Self {
         Self {
             forwarded: Table::new(MemoryKind::Forwarded, monitor),
+            released: Arc::default(),
             lines: Arc::default(),
             queue: Queue::default(),
         }

@@ -21,6 +21,7 @@ use highwater_protocol_kafka::message::messages::produce_response::{
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
 use highwater_protocol_kafka::message::{ApiKey, produce_response};
 use highwater_record::Producer;
+use highwater_runtime::task::{Notify, timeout};
 use highwater_runtime::{Charge, Lock};
 use highwater_types::{BrokerId, MemoryKind, Principal, TopicId};
 
@@ -41,9 +42,6 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// The minimum size charged for each forwarded request, which bounds their number.
 const FORWARDED_BYTES_MIN: usize = 8 << 10;
 
-/// How often an acks=0 request checks whether there is capacity to forward more.
-const ROOM_PAUSE: Duration = Duration::from_millis(5);
-
 /// Connection id for batches that are appended locally instead of forwarded.
 const LOCAL_CONNECTION: u64 = 0;
 
@@ -53,8 +51,8 @@ struct InFlight {
     order: Arc<Lock<ForwardOrder>>,
     /// Each batch, and whether it was written.
     batches: Vec<((StreamKey, Producer), bool)>,
-    /// The memory reservation, if the batches are forwarded.
-    _reservation: Option<Charge>,
+    /// If the batches are forwarded: their memory, and what to notify when it is released.
+    reservation: Option<(Charge, Arc<Notify>)>,
 }
 
 impl InFlight {
@@ -78,6 +76,10 @@ impl Drop for InFlight {
         let mut lines = self.order.lock();
         for (producer, is_written) in &self.batches {
             lines.complete(producer, *is_written);
+        }
+        if let Some((charge, released)) = self.reservation.take() {
+            drop(charge);
+            released.notify_all();
         }
     }
 }
@@ -209,7 +211,7 @@ impl KafkaFrontend {
                 .into_iter()
                 .map(|producer| (producer, false))
                 .collect(),
-            _reservation: None,
+            reservation: None,
         };
         let version = context.version();
         let reply = produce::handle(self, context, part).appended().await;
@@ -270,16 +272,14 @@ impl KafkaFrontend {
             .buffer_limit(MemoryKind::Forwarded);
         // The margin covers the rest of the frame, and other cores that forward at the same time.
         let bytes = (2 * len + 16 * FORWARDED_BYTES_MIN).min(bytes_max);
-        let until = self.broker.runtime().mono() + GRACE;
         let is_free = || {
             self.forwarding
                 .forwarded
                 .admit(principal, bytes, highwater_types::Growth::New)
                 .is_ok()
         };
-        while !is_free() && self.broker.runtime().mono() < until {
-            self.broker.runtime().sleep(ROOM_PAUSE).await;
-        }
+        let freed = self.forwarding.released.wait_until(is_free);
+        timeout(self.broker.runtime(), GRACE, freed).await;
     }
 
     fn forward_part(&self, leader: BrokerId, context: &Context<'_>, part: &ProduceRequest) -> Part {
@@ -335,7 +335,7 @@ impl KafkaFrontend {
                 .into_iter()
                 .map(|producer| (producer, false))
                 .collect(),
-            _reservation: Some(held),
+            reservation: Some((held, Arc::clone(&self.forwarding.released))),
         };
         Box::pin(async move {
             let response = match response.await {

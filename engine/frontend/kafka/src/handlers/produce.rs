@@ -19,7 +19,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::TopicEntry;
 use highwater_metadata::acl::Operation;
-use highwater_partition::PACKER_POLL_INTERVAL;
 use highwater_partition::{Ack, Acks, Appended};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::produce_request::{
@@ -129,8 +128,11 @@ pub(crate) fn handle<'a>(
                     produce.is_next_recompressed = true;
                 }
                 Step::AwaitPacker => {
-                    runtime.sleep(PACKER_POLL_INTERVAL).await;
-                    produce.packer_wait = produce.packer_wait.saturating_sub(PACKER_POLL_INTERVAL);
+                    let began = runtime.mono();
+                    let packer = &frontend.broker.disk_space().packer;
+                    packer.await_progress(runtime).await;
+                    produce.packer_wait =
+                        produce.packer_wait.saturating_sub(runtime.mono() - began);
                 }
             }
         }

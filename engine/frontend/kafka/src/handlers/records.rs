@@ -10,6 +10,7 @@ use highwater_protocol_kafka::message::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use highwater_protocol_kafka::message::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use highwater_runtime::task::timeout;
 use highwater_types::Offset;
 
 use crate::KafkaFrontend;
@@ -19,9 +20,6 @@ use crate::error_code::{ResponseError, WireCode};
 
 /// The offset in a request that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
-
-/// How often a waiting request checks the retention limit.
-const RETENTION_LIMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Handles DeleteRecords: deletes the records before an offset and returns the new low watermark.
 pub(crate) async fn delete(
@@ -154,12 +152,15 @@ async fn await_retention_limit(
     if to > offsets.high_watermark {
         return Err(ResponseError::OffsetOutOfRange);
     }
-    while access::retention_limit(broker, partition) < to {
-        if broker.runtime().mono() >= deadline {
-            return Err(ResponseError::RequestTimedOut);
-        }
-        broker.runtime().mark("records.deletion-delayed");
-        broker.runtime().sleep(RETENTION_LIMIT_INTERVAL).await;
+    let (runtime, budget) = (broker.runtime(), broker.retention_budget());
+    let is_deletable = || access::retention_limit(broker, partition) >= to;
+    if !is_deletable() {
+        runtime.mark("records.deletion-delayed");
+        budget.limit_awaited.notify(partition.key());
+        let left = deadline.saturating_sub(runtime.mono());
+        timeout(runtime, left, budget.limit_raised.wait_until(is_deletable))
+            .await
+            .ok_or(ResponseError::RequestTimedOut)?;
     }
     Ok(Some(to))
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::Lock;
-use highwater_runtime::task::oneshot;
+use highwater_runtime::task::{Notify, oneshot};
 use highwater_types::{BrokerId, SessionKey};
 
 use crate::peer::{ClaimOutcome, ClientIdClaim};
@@ -20,6 +20,8 @@ use crate::context::bridges::BRIDGE_ID_PREFIX;
 pub(crate) struct ClientRegistry {
     node: BrokerId,
     state: Arc<Lock<State>>,
+    /// Notified when the last connection has ended.
+    emptied: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -86,6 +88,7 @@ impl ClientRegistry {
         Self {
             node,
             state: Arc::default(),
+            emptied: Arc::default(),
         }
     }
 
@@ -95,6 +98,11 @@ impl ClientRegistry {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.state.lock().clients.is_empty()
+    }
+
+    /// Waits until no connection is registered.
+    pub(crate) async fn await_empty(&self) {
+        self.emptied.wait_until(|| self.is_empty()).await;
     }
 
     /// Gives `key` to a new connection at the wall-clock time `now_ms`, and closes the local
@@ -239,6 +247,9 @@ impl Drop for Registration {
         let mut state = self.registry.state.lock();
         if state.clients.get(&self.key).is_some_and(|it| self.owns(it)) {
             state.clients.remove(&self.key);
+        }
+        if state.clients.is_empty() {
+            self.registry.emptied.notify_all();
         }
     }
 }

@@ -3,19 +3,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_broker::coordinator::CoordinatorError;
 use highwater_coordinator::sessions::SessionCoordinator;
 use highwater_metadata::state::SESSIONS_TOPIC;
-use highwater_runtime::{Runtime, warn};
+use highwater_runtime::task::timeout;
+use highwater_runtime::{Backoff, OnceSignal, Runtime, warn};
 use highwater_types::plant;
 
 use super::SessionStore;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Clients are accepted anyway after this long without progress, or after this long in all.
 const STALL_MAX: Duration = Duration::from_secs(5);
@@ -26,28 +24,26 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Whether the wills of the previous incarnation are still being published.
 pub(crate) struct WillRecovery {
-    is_done: AtomicBool,
+    done: OnceSignal<()>,
 }
 
 impl WillRecovery {
     pub(super) fn new(broker: &Broker) -> Self {
-        Self {
-            is_done: AtomicBool::new(!broker.is_alone()),
+        let done = OnceSignal::default();
+        if !broker.is_alone() {
+            done.set(());
         }
+        Self { done }
     }
 
     /// Waits until clients may publish. After `false`, reject the client.
     pub(crate) async fn wait(&self, runtime: &Runtime) -> bool {
         plant!("wills-not-awaited" => return true);
-        let deadline = runtime.mono() + WAIT_MAX;
-        while !self.is_done() && runtime.mono() < deadline {
-            runtime.sleep(POLL_INTERVAL).await;
-        }
-        self.is_done()
+        timeout(runtime, WAIT_MAX, self.done.wait()).await.is_some()
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.is_done.load(Ordering::Acquire)
+        self.done.get().is_some()
     }
 
     /// Ends the connections of the previous incarnation, and waits for their wills.
@@ -55,6 +51,7 @@ impl WillRecovery {
         let (this, runtime) = (&store.will_recovery, store.broker.runtime());
         let (began, mut fewest) = (runtime.mono(), usize::MAX);
         let mut progressed = began;
+        let mut backoff = Backoff::FAILOVER;
         // After a restore, the connections of former brokers end only after their grace period.
         let mut suspects = BTreeMap::new();
         while !this.is_done() && !store.broker.is_stopping() {
@@ -76,9 +73,12 @@ impl WillRecovery {
                 );
                 break;
             }
-            runtime.sleep(POLL_INTERVAL).await;
+            if progressed == now {
+                backoff = Backoff::FAILOVER;
+            }
+            backoff.wait(runtime).await;
         }
-        this.is_done.store(true, Ordering::Release);
+        this.done.set(());
     }
 }
 
