@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard};
-use std::time::Duration;
 
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{DiskError, Lock, LogLimiter, Runtime, warn};
@@ -16,7 +15,6 @@ use crate::store::Store;
 
 /// The journal takes at most this part of its file system.
 const VOLUME_DIVISOR: u64 = 50;
-const ERROR_LOG_PAUSE: Duration = Duration::from_secs(60);
 
 /// The write-ahead journal of a data directory. Clones share it. It takes no entries until
 /// [`Journal::set_limit`] is called, and creates its files when commits first need them.
@@ -224,7 +222,7 @@ impl Journal {
         inner.counts.errors += 1;
         let is_logged = inner
             .error_log
-            .try_log(runtime.mono(), ERROR_LOG_PAUSE)
+            .try_log(runtime.mono(), LogLimiter::INTERVAL)
             .is_some();
         self.start_store(inner);
         runtime.mark("journal.write-failed");

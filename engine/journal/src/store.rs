@@ -1,8 +1,8 @@
 //! The journal's background task, which writes the manifest and creates and removes files.
 
-use std::time::Duration;
-
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, WriteClass, block_buffer, debug};
+use highwater_runtime::{
+    Disk, DiskError, DiskErrorKind, WriteClass, block_buffer, debug, interval,
+};
 
 use crate::Journal;
 use crate::files::JournalFile;
@@ -16,7 +16,6 @@ const FILL_BYTES_MIN: u64 = 512 << 10;
 const FILL_BYTES_MAX: u64 = 8 << 20;
 /// After this many failed attempts in a row, those who wait for the manifest get the error.
 const ATTEMPTS_MAX: u32 = 10;
-const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The state of the background task. It is kept in the journal while no task runs.
 #[derive(Default)]
@@ -68,7 +67,7 @@ impl Store {
                 inner.store = Some(self);
                 return;
             }
-            journal.runtime().sleep(RETRY_DELAY).await;
+            journal.runtime().sleep(interval::RETRY).await;
         }
     }
 

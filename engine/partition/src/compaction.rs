@@ -14,19 +14,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_log::{CleanError, ReadError, ResolveLimits};
 use highwater_replication::state_for_fetch;
+use highwater_runtime::interval;
 use highwater_runtime::task::timeout;
 use highwater_types::{
     BrokerId, CleanOffsets, CompactionState, EpochEnd, Offset, ReplicaPosition, plant,
 };
 
-use crate::follower::REFETCH_BACKOFF;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 use crate::{Partition, ReadySet};
 
-/// How long a rewrite waits for the sync jobs that it needs, and how often it checks at least.
+/// How long a rewrite waits for the sync jobs that it needs.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
-const SYNC_POLL: Duration = Duration::from_millis(100);
 
 /// What a replica knows about the cleaning of its partition beyond its own log. Not persisted.
 #[derive(Debug, Default)]
@@ -114,7 +113,7 @@ impl Partition {
                 }
                 state.start_sync();
             }
-            timeout(&self.runtime, SYNC_POLL, ready_set.notified()).await;
+            timeout(&self.runtime, interval::POLL, ready_set.notified()).await;
             drop(ready_set.take());
         }
         Err(CleanError::Changed)
@@ -192,7 +191,7 @@ impl ReplicaState {
         // The end of the sync notifies the fetcher.
         if self.log.lacks_space_for_start() {
             self.log.publish_start();
-            self.refetch_after(REFETCH_BACKOFF);
+            self.refetch_after(interval::DISK_RETRY);
         } else {
             self.start_sync();
         }

@@ -5,16 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_log::ReplicaError;
+use highwater_runtime::interval;
 use highwater_types::{FetchResult, LeaderEpoch, Offset, ReplicaPosition, SegmentBoundary, plant};
 
 use crate::Partition;
 use crate::replica_state::ReplicaState;
 
-/// The backoff before a follower refetches records that it could not append.
-pub(crate) const REFETCH_BACKOFF: Duration = Duration::from_millis(250);
-
-/// The backoff while the disk is full. It is longer because the leader resends the records each
-/// time.
+/// The backoff while the disk is full. It is long because the leader sends the records again each time.
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Replication: the follower's side.
@@ -148,7 +145,7 @@ impl ReplicaState {
             }
             Err(ReplicaError::Full(_)) => {
                 self.runtime.mark("replica.full");
-                self.refetch_after(REFETCH_BACKOFF);
+                self.refetch_after(interval::DISK_RETRY);
             }
             // The log accepts records again after a sync, whose completion notifies the fetcher.
             Err(ReplicaError::Unsynced) => self.start_sync(),
@@ -163,7 +160,7 @@ impl ReplicaState {
                         "{}: fetched batch rejected: {error}",
                         self.name()
                     );
-                    self.refetch_after(REFETCH_BACKOFF);
+                    self.refetch_after(interval::DISK_RETRY);
                 }
             },
         }
@@ -208,7 +205,7 @@ impl ReplicaState {
                         "{}: cannot advance log start: {error}",
                         self.name()
                     );
-                    self.refetch_after(REFETCH_BACKOFF);
+                    self.refetch_after(interval::DISK_RETRY);
                 }
             }
         }
@@ -216,7 +213,7 @@ impl ReplicaState {
             is_adopted = false;
             if self.log.lacks_space_for_start() {
                 self.log.publish_start();
-                self.refetch_after(REFETCH_BACKOFF);
+                self.refetch_after(interval::DISK_RETRY);
             } else {
                 self.start_sync();
             }

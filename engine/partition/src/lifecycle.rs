@@ -4,9 +4,6 @@ use std::time::Duration;
 
 use highwater_runtime::LogLimiter;
 
-/// After a disk failure is logged, further failures of the partition are not logged for this long.
-const FAILURE_PAUSE: Duration = Duration::from_secs(60);
-
 /// Whether a partition is online, offline or deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Status {
@@ -83,9 +80,12 @@ impl Lifecycle {
     }
 
     /// Returns whether to log a disk failure. A retrying producer may trigger the same failure
-    /// after each recovery, so only the first one per [`FAILURE_PAUSE`] is logged.
+    /// after each recovery, so only the first one per [`LogLimiter::INTERVAL`] is logged.
     pub(crate) fn try_log_failure(&mut self, now: Duration) -> bool {
-        self.is_failure_suppressed = self.failure_log.try_log(now, FAILURE_PAUSE).is_none();
+        self.is_failure_suppressed = self
+            .failure_log
+            .try_log(now, LogLimiter::INTERVAL)
+            .is_none();
         !self.is_failure_suppressed
     }
 

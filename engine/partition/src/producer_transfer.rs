@@ -7,9 +7,9 @@
 //!                        +--> leaves the ISR and ELR; their last member leads without the state
 //! ```
 
+use highwater_runtime::interval;
 use highwater_types::{Knob, ProducerPage, ReplicaPosition, plant};
 
-use crate::follower::REFETCH_BACKOFF;
 use crate::replica_state::ReplicaState;
 
 /// The producers in one page, which then takes at most 4.2 MB.
@@ -29,7 +29,7 @@ impl ReplicaState {
     pub(crate) fn install_producers(&mut self, page: &ProducerPage) {
         plant!("producers-not-copied" => return self.skip_producer_copy());
         if !self.log.install_producers(page) {
-            return self.refetch_after(REFETCH_BACKOFF);
+            return self.refetch_after(interval::DISK_RETRY);
         }
         self.runtime.mark("replica.producers-copied");
         self.update_last_stable();

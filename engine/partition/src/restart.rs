@@ -6,9 +6,9 @@
 //! ```
 //! The leader decides when, because only the leader knows that no ISR expansion is in flight.
 
+use highwater_runtime::interval;
 use highwater_types::{BrokerId, CompactionState, LeaderEpoch, Offset, ReplicaPosition};
 
-use crate::follower::REFETCH_BACKOFF;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
@@ -26,7 +26,7 @@ impl ReplicaState {
                 "the log may have values that were lost in an unclean leader election",
             )
         } else {
-            return self.refetch_after(REFETCH_BACKOFF);
+            return self.refetch_after(interval::DISK_RETRY);
         };
         if self.discard_log(start, why) {
             self.runtime.mark(mark);

@@ -6,10 +6,10 @@
 
 use highwater_log::LogError;
 use highwater_replication::truncation_offset;
+use highwater_runtime::interval;
 use highwater_types::{EpochEnd, Offset, plant};
 
 use crate::Offsets;
-use crate::follower::REFETCH_BACKOFF;
 use crate::replica_state::ReplicaState;
 
 impl ReplicaState {
@@ -31,7 +31,7 @@ impl ReplicaState {
             self.truncate_fully_and_start_at(start);
         } else {
             // The leader does not know this log's latest epoch, or did not when it responded.
-            self.refetch_after(REFETCH_BACKOFF);
+            self.refetch_after(interval::DISK_RETRY);
         }
     }
 
@@ -117,7 +117,7 @@ impl ReplicaState {
             None => {
                 log_replica!(warn, self, "{}: truncation deferred: {error}", self.name());
                 self.start_sync();
-                self.refetch_after(REFETCH_BACKOFF);
+                self.refetch_after(interval::DISK_RETRY);
             }
         }
     }

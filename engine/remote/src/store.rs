@@ -21,7 +21,7 @@ use bytes::Bytes;
 use highwater_codec::{Field, Input, Output};
 use highwater_record::crc;
 use highwater_runtime::{
-    ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsConfig, Runtime,
+    ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsConfig, Runtime, interval,
 };
 use highwater_types::{
     LeaderEpoch, ObjectKind, ObjectName, ObjectWriter, TopicId, TopicIdPartition, plant,
@@ -34,7 +34,6 @@ const ENCRYPTED_DIR_PREFIX: &str = "encrypted-";
 const MAGIC: &[u8; 4] = b"HWOS";
 const PRE_RELEASE_MAGIC: &[u8; 4] = b"HWOB";
 const VERSION: u8 = 1;
-const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The part of an object store that belongs to one cluster. Cheap to clone.
 ///
@@ -203,7 +202,7 @@ impl ClusterStore {
             match result.as_ref().err().map(|it| &it.kind) {
                 Some(ObjectErrorKind::Corrupt) if corrupt_count < 4 => corrupt_count += 1,
                 Some(ObjectErrorKind::Unavailable(_)) if self.runtime.mono() < deadline => {
-                    self.runtime.sleep(RETRY_BACKOFF).await
+                    self.runtime.sleep(interval::OBJECT_STORE).await
                 }
                 _ => return result,
             }

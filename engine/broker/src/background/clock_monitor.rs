@@ -12,13 +12,11 @@ use std::time::Duration;
 use highwater_log::ClockReading;
 use highwater_protocol_peer::ReportClockStep;
 use highwater_runtime::task::timeout;
-use highwater_runtime::warn;
+use highwater_runtime::{interval, warn};
 use highwater_types::{CLOCK_TOLERANCE_MS, ClockStep, plant};
 
 use crate::base::context::BrokerContext;
 use crate::control::controller_client::{CALL_LIMIT, ControllerClient};
-
-const TICK: Duration = Duration::from_millis(250);
 
 /// While records are appended, the stored reading is at most this much older than their timestamps.
 const STORE_INTERVAL: Duration = Duration::from_millis(CLOCK_TOLERANCE_MS / 2);
@@ -64,7 +62,7 @@ impl ClockMonitor {
                 ctx.peer_clocks.changed.notify_all();
             }
             self.store_reading().await;
-            runtime.sleep(TICK).await;
+            runtime.sleep(interval::TICK).await;
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_partition::{AlterIsrOutcome, Partition, ReadySet, Status};
 use highwater_protocol_peer::{AlterIsr, AlterIsrErrorCode};
 use highwater_runtime::task::{Either, oneshot, select_biased, timeout};
-use highwater_runtime::{AlterIsrStep, Observation};
+use highwater_runtime::{AlterIsrStep, Observation, interval};
 use highwater_types::{BrokerId, IsrChange, Knob, TopicIdPartition, plant};
 
 use crate::background::data_loss::report_loss::LossReporter;
@@ -16,10 +16,6 @@ use crate::base::catalog::{HostedPartition, TopicEntry};
 use crate::base::context::BrokerContext;
 use crate::control::controller_client::ControllerClient;
 use crate::replicas::leadership::Leadership;
-
-/// How often all partitions are checked for ISR changes: a lagging follower triggers no
-/// notification.
-const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Timeout for the request to the controller.
 const LIMIT: Duration = Duration::from_secs(3);
@@ -60,14 +56,15 @@ impl IsrUpdater {
     }
 
     /// Sends proposed ISR changes to the controller until the broker stops: immediately when a
-    /// follower has caught up, otherwise every [`INTERVAL`].
+    /// follower has caught up, otherwise every [`interval::TICK`], because a lagging follower
+    /// triggers no notification.
     pub(crate) async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
         let mut swept = ctx.runtime.mono();
         let mut full_at = None;
         let mut slow_request: Option<oneshot::Receiver<()>> = None;
         while !ctx.is_stopping() {
-            let left = (swept + INTERVAL).saturating_sub(ctx.runtime.mono());
+            let left = (swept + interval::TICK).saturating_sub(ctx.runtime.mono());
             timeout(&ctx.runtime, left, self.isr_changes.notified()).await;
             let notified = self.isr_changes.take();
             let catalog = ctx.catalog();
@@ -86,7 +83,7 @@ impl IsrUpdater {
                 let change = partition.next_isr_change(&degraded, may_join)?;
                 Some((Arc::clone(partition), change))
             };
-            let is_sweep = ctx.runtime.mono() >= swept + INTERVAL;
+            let is_sweep = ctx.runtime.mono() >= swept + interval::TICK;
             if is_sweep {
                 swept = ctx.runtime.mono();
                 proposals.extend(
@@ -118,7 +115,7 @@ impl IsrUpdater {
             }
             if proposals.len() == CHANGES_MAX.get() {
                 // More may be due, and producers wait for each follower that stays in an ISR.
-                swept = swept.saturating_sub(INTERVAL);
+                swept = swept.saturating_sub(interval::TICK);
             }
             if !proposals.is_empty() {
                 let this = Arc::clone(&self);
@@ -129,7 +126,7 @@ impl IsrUpdater {
                 });
                 // Changes that arise meanwhile share the next request. But a request that deposes this
                 // broker waits for its followers, and the other partitions must not wait with it.
-                if timeout(&ctx.runtime, INTERVAL, &mut completed)
+                if timeout(&ctx.runtime, interval::TICK, &mut completed)
                     .await
                     .is_none()
                 {
@@ -325,7 +322,7 @@ impl IsrUpdater {
         };
         if ctx.runtime.buggify("isr.response-delayed") {
             // Rare case: the metadata changes again before the response is processed.
-            ctx.runtime.sleep(2 * INTERVAL).await;
+            ctx.runtime.sleep(2 * interval::TICK).await;
         }
         for ((partition, change), response) in proposals.into_iter().zip(responses) {
             let response = match response {

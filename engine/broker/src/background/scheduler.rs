@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use highwater_runtime::interval;
 use highwater_runtime::task::Notify;
 use highwater_types::{Knob, plant};
 
@@ -14,12 +15,6 @@ use crate::control::publisher::MetadataPublisher;
 use crate::replicas::key_index::KeyIndex;
 use crate::replicas::logs::LogManager;
 use crate::replicas::replication::follower_fetch::FollowerSessions;
-
-/// How often the scheduler wakes up; each job has its own interval on top of this.
-const TICK: Duration = Duration::from_millis(250);
-
-/// How often the scheduler checks for segments that must roll because of their age.
-const ROLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tail caches and buffers that are unused for this long release their memory.
 const IDLE_INTERVAL: Knob<Duration> = Knob::new("cache.idle.ms", Duration::from_secs(5));
@@ -97,7 +92,7 @@ impl Scheduler {
         self.count_producers().await;
         ctx.limit_monitor.memory().mark_loaded();
         loop {
-            ctx.runtime.sleep(TICK).await;
+            ctx.runtime.sleep(interval::TICK).await;
             // This task sets its busy flag and then reads `stopping`. `stop` does the reverse, so
             // one of them sees the other.
             self.is_busy.store(true, Ordering::SeqCst);
@@ -142,7 +137,7 @@ impl Scheduler {
         let now_ms = ctx.runtime.wall_ms();
         let may_roll = ctx.disk_space.allows_idle_rolls();
         plant!("idle-log-never-rolls" => let may_roll = false);
-        if due(&mut done.roll, ROLL_INTERVAL) {
+        if due(&mut done.roll, interval::SLOW_TICK) {
             ctx.metadata.count_memory();
             for partition in ctx.catalog().partitions() {
                 partition.roll_by_time(now_ms, may_roll);

@@ -9,10 +9,6 @@ use highwater_metadata::settings::{Interface, Listener};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{ChainIds, LogLimiter, NetError, PeerCertificate, Reader, Runtime, warn};
 
-/// Minimum interval between log lines about failed handshakes: anyone who can reach the port may
-/// reconnect continuously.
-pub(crate) const LOG_PAUSE: Duration = Duration::from_secs(10);
-
 /// A client connection that is ready for its first request.
 #[derive(Clone, Debug)]
 pub struct Accepted {
@@ -60,7 +56,7 @@ impl Accepted {
             // Health checks connect and disconnect without a handshake.
             Err(NetError::Closed) => None,
             Err(why) => {
-                let suppressed = log.try_log(runtime.mono(), LOG_PAUSE)?;
+                let suppressed = log.try_log(runtime.mono(), LogLimiter::CONNECTION_INTERVAL)?;
                 let name = &*listener.name;
                 warn!(
                     runtime,

@@ -9,15 +9,12 @@ use highwater_protocol_peer::{
     Request, Response,
 };
 use highwater_runtime::task::{Either, LocalBoxFuture, select_biased, timeout};
-use highwater_runtime::{DiskError, LogLimiter, error};
+use highwater_runtime::{DiskError, LogLimiter, error, interval};
 use highwater_types::BrokerId;
 
 use crate::base::context::{BrokerContext, QuorumRole};
 use crate::base::peer::PeerError;
 use crate::control::controller::Controller;
-
-/// Backoff between attempts to find the controller.
-pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// How long [`ControllerClient::call`] relies on the controller known to the local quorum state
 /// before it asks other nodes. An election takes less.
@@ -163,7 +160,7 @@ impl ControllerClient {
             };
             // A new controller ends this wait at once. The wait is short, because one may have been
             // elected just before it.
-            timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
+            timeout(&ctx.runtime, interval::RETRY, ctx.metadata.next_event()).await;
         }
     }
 
@@ -203,7 +200,7 @@ impl ControllerClient {
             .controller()
             .is_none_or(|current| Some(current) == previous)
         {
-            timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
+            timeout(&ctx.runtime, interval::RETRY, ctx.metadata.next_event()).await;
         }
     }
 
@@ -261,7 +258,7 @@ impl ControllerClient {
         if self.ctx.metadata.is_controller() && !self.ctx.metadata.has_space() {
             self.controller.transfer_quorum_leadership();
         }
-        self.ctx.runtime.sleep(RETRY_BACKOFF).await;
+        self.ctx.runtime.sleep(interval::RETRY).await;
     }
 
     /// The controller, if this node has heard from it recently. Metadata alone is not enough: on a

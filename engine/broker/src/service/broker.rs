@@ -10,7 +10,7 @@ use highwater_metadata::{Metadata, NewTopic, PartitionState, Topic, settings};
 use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Request, Response};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{LimitMonitor, Listener, Lock, Reader, Runtime, Writer, error};
+use highwater_runtime::{LimitMonitor, Listener, Lock, Reader, Runtime, Writer, error, interval};
 use highwater_types::{BrokerId, ClusterLevel, LeaderEpoch, TopicId, TopicIdPartition, plant};
 
 use crate::background::backup::Backups;
@@ -34,7 +34,7 @@ use crate::base::usage::Usage;
 use crate::clients::accepted::Accepted;
 use crate::clients::connections::{ClientConnection, Connections};
 use crate::control::controller::Controller;
-use crate::control::controller_client::{ControllerCallError, ControllerClient, RETRY_BACKOFF};
+use crate::control::controller_client::{ControllerCallError, ControllerClient};
 use crate::control::membership::registration::Membership;
 use crate::control::publisher::MetadataPublisher;
 use crate::replicas::key_index::KeyIndex;
@@ -388,7 +388,7 @@ impl Broker {
         let deadline = ctx.runtime.mono() + session;
         while !ctx.is_single_node() && is_behind() && ctx.runtime.mono() < deadline {
             ctx.runtime.mark("epoch.awaited");
-            timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
+            timeout(&ctx.runtime, interval::RETRY, ctx.metadata.next_event()).await;
         }
     }
 

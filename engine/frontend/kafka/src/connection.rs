@@ -22,13 +22,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_broker::{Accepted, ClientConnection, MemoryPool, QuotaClient, StateQuota, Throttle};
+use highwater_broker::{Accepted, ClientConnection, QuotaClient, StateQuota, Throttle};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
 use highwater_protocol_admin::ADMIN_API_KEY;
 use highwater_protocol_kafka::message::{ApiKey, Request, RequestHeader, decode_request};
 use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
-use highwater_runtime::{Reader, Writer};
+use highwater_runtime::{Reader, Writer, interval};
 use highwater_sasl::Mechanism;
 use highwater_types::{Knob, plant};
 
@@ -484,7 +484,7 @@ impl Connection {
         let (broker, principal) = (&self.frontend.broker, self.caller.identity.owner());
         while !broker.response_memory().other.admit(principal) && broker.runtime().mono() < deadline
         {
-            broker.runtime().sleep(MemoryPool::RETRY_INTERVAL).await;
+            broker.runtime().sleep(interval::RETRY).await;
         }
     }
 

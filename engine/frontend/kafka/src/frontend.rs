@@ -31,10 +31,6 @@ use crate::share::{ShareManager, ShareTotals, load_share_partitions, resume_dead
 use crate::transactions::{self, Transactions};
 use crate::unsupported::{Feature, UnsupportedLog, is_mqtt_connect, is_tls_handshake};
 
-/// Minimum interval between log lines about clients that do not speak the Kafka protocol: anyone
-/// who can reach the port may reconnect continuously.
-const REJECTED_PAUSE: Duration = Duration::from_secs(10);
-
 /// How many requests for the controller a broker forwards or executes at once.
 const CONTROLLER_REQUESTS_MAX: usize = 32;
 
@@ -73,8 +69,7 @@ impl KafkaFrontend {
         security: Arc<Security>,
         quotas: Arc<ClientQuotas>,
     ) -> Arc<Self> {
-        let stale_after =
-            std::time::Duration::from_millis(broker.settings().fetch_session_eviction_ms);
+        let stale_after = Duration::from_millis(broker.settings().fetch_session_eviction_ms);
         let slots = usize::try_from(broker.settings().fetch_session_slots).unwrap_or(usize::MAX);
         let memory = broker.limit_monitor().memory().clone();
         let (session_bytes, session_gauge) = memory.cache(MemoryKind::FetchSessions);
@@ -229,7 +224,7 @@ impl KafkaFrontend {
             self.unsupported.log(runtime, client, feature, message);
         } else if let Some(suppressed) = self
             .invalid_request_log
-            .try_log(runtime.mono(), REJECTED_PAUSE)
+            .try_log(runtime.mono(), LogLimiter::CONNECTION_INTERVAL)
         {
             warn!(
                 runtime,

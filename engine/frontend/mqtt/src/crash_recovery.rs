@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::Broker;
@@ -16,13 +15,12 @@ use highwater_metadata::settings::Durability;
 use highwater_metadata::state::{RETAINED_TOPIC, SESSIONS_TOPIC};
 use highwater_partition::Partition;
 use highwater_record::{FrameView, StagedBatch};
-use highwater_runtime::error;
+use highwater_runtime::{error, interval};
 use highwater_types::{Offset, TopicIdPartition};
 
 use crate::recovery::{RetainedCheckpoints, batch_of, restore_session, truncate_session};
 
 const READ_BYTES: u32 = 1 << 20;
-const READ_WAIT: Duration = Duration::from_secs(1);
 
 type EndOf<'a> = &'a dyn Fn(TopicIdPartition) -> Offset;
 
@@ -116,7 +114,7 @@ async fn read_all(
     replica.sync_now().await;
     let mut from = replica.offsets().start;
     while from < replica.offsets().end {
-        let records = read_local(broker, replica, from, READ_BYTES, READ_WAIT).await;
+        let records = read_local(broker, replica, from, READ_BYTES, interval::SLOW_TICK).await;
         let records = records.filter(|it| it.end() > from)?;
         records.frames().for_each(|frame| visit(&frame));
         from = records.end();

@@ -4,7 +4,6 @@ mod space;
 
 use std::cell::Cell;
 use std::pin::pin;
-use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -12,7 +11,7 @@ use highwater_log::ReplicaError;
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_remote::{Chunk, ClusterStore, ObjectId};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{ObjectError, Runtime};
+use highwater_runtime::{ObjectError, Runtime, interval};
 use highwater_types::{Extent, ObjectKind, Offset, Position, TopicIdPartition};
 
 use super::plan::{PlannedLog, RestorePlan};
@@ -22,8 +21,6 @@ use crate::{BulkLoadError, BulkLoader, BulkLog, Corrections};
 
 /// Each may hold a chunk of about 16 MiB.
 const CONCURRENT_REQUESTS: usize = 8;
-/// How often a wait for the store reports the progress, and can be interrupted.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct Transfer<'a> {
     runtime: &'a Runtime,
@@ -146,7 +143,7 @@ impl<'a> Transfer<'a> {
         results: &mut (impl Stream<Item = Result<T, ObjectError>> + Unpin),
     ) -> Result<Option<T>, RestoreError> {
         while (self.progress)(self.done_len.get(), self.total_len) {
-            if let Some(result) = timeout(self.runtime, POLL_INTERVAL, results.try_next()).await {
+            if let Some(result) = timeout(self.runtime, interval::TICK, results.try_next()).await {
                 return Ok(result?);
             }
         }

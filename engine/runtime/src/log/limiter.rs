@@ -15,6 +15,10 @@ impl LogLimiter {
     /// The usual interval between repetitions of an event.
     pub const INTERVAL: Duration = Duration::from_secs(60);
 
+    /// The interval for events that name a client or a connection, which differ each time: anyone who
+    /// can reach a port may cause them continuously.
+    pub const CONNECTION_INTERVAL: Duration = Duration::from_secs(10);
+
     /// Whether a line may be logged at `now`. If so, the next is allowed after [`Self::INTERVAL`].
     pub fn allows(&self, now: Duration) -> bool {
         self.try_log(now, Self::INTERVAL).is_some()

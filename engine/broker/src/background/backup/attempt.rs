@@ -17,7 +17,7 @@ use highwater_metadata::{MetadataState, Topic};
 use highwater_protocol_peer::{BackupProgress, CopyPartition, CopyStep, Cut, PeerRejection};
 use highwater_remote::BackupContents;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{ObjectErrorKind, debug, info};
+use highwater_runtime::{ObjectErrorKind, debug, info, interval};
 use highwater_types::{
     BackupSummary, LeaderEpoch, LogCopy, RunningBackup, TopicIdPartition, plant,
 };
@@ -31,7 +31,6 @@ use crate::base::context::BrokerContext;
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a leader may take for one chunk, including the wait for its turn.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
-const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// A store that loses objects this often during one backup is broken.
 const ROUNDS_MAX: usize = 3;
 
@@ -283,7 +282,9 @@ impl<'a> Attempt<'a> {
         let to = leader().ok_or_else(|| PeerRejection::unavailable("it has no leader"))?;
         let mut response = Box::pin(ctx.call(to, request, STEP_TIMEOUT));
         while leader() == Some(to) && self.is_current() {
-            if let Some(response) = timeout(&ctx.runtime, RETRY_BACKOFF, &mut response).await {
+            if let Some(response) =
+                timeout(&ctx.runtime, interval::OBJECT_STORE, &mut response).await
+            {
                 return response;
             }
         }
@@ -317,7 +318,7 @@ impl<'a> Attempt<'a> {
                 }
             }
             progress.lock().blocked_by.clone_from(&shown);
-            runtime.sleep(RETRY_BACKOFF).await;
+            runtime.sleep(interval::OBJECT_STORE).await;
         }
         Err(Stop::Superseded)
     }

@@ -20,13 +20,12 @@ use futures_util::future::try_join_all;
 use highwater_metadata::MetadataState;
 use highwater_protocol_peer::PeerRejection;
 use highwater_remote::{CONTENTS_DIR, ClusterStore, ObjectId};
-use highwater_runtime::{ObjectError, ObjectErrorKind};
+use highwater_runtime::{ObjectError, ObjectErrorKind, interval};
 use highwater_types::{Extent, ObjectName, ObjectWriter, TopicIdPartition};
 
 use crate::background::remote::{Activity, PROBE_PREFIX, RemoteError, RemoteStore, StoreRole};
 use crate::base::context::BrokerContext;
 
-const TICK: Duration = Duration::from_millis(500);
 /// A failed pass is repeated within this time.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// A pass remembers about this many objects, in 60 MiB. Later passes find the rest.
@@ -107,7 +106,7 @@ impl Collector {
                 }
                 passed_at = Some(ctx.runtime.mono());
             }
-            ctx.runtime.sleep(TICK).await;
+            ctx.runtime.sleep(interval::OBJECT_STORE).await;
         }
     }
 

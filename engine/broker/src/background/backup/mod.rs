@@ -15,7 +15,7 @@ use std::time::Duration;
 use highwater_protocol_peer::{BackupProgress, PeerRejection};
 use highwater_remote::{BackupCatalog, CONTENTS_DIR, ClusterStore, FIRST_SALVAGE_ID, ListedBackup};
 use highwater_runtime::task::{oneshot, timeout};
-use highwater_runtime::{Lock, error, info};
+use highwater_runtime::{Lock, error, info, interval};
 use highwater_types::{BackupFailure, BackupState, BackupSummary, RunningBackup};
 
 use self::attempt::Attempt;
@@ -28,8 +28,6 @@ use crate::base::context::BrokerContext;
 use crate::control::controller::requests::commit_rejection;
 use crate::control::controller_client::ControllerClient;
 
-const TICK: Duration = Duration::from_millis(500);
-const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 /// Below the timeouts of admin requests.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a failure, the schedule tries again within this time.
@@ -76,7 +74,7 @@ impl Backups {
         let mut started = Vec::new();
         while !ctx.is_stopping() {
             self.copier.release_idle();
-            let mut pause = TICK;
+            let mut pause = interval::OBJECT_STORE;
             let (wake, woken) = oneshot::channel();
             *self.wake.lock() = Some(wake);
             for role in StoreRole::ALL {
@@ -108,7 +106,7 @@ impl Backups {
                     Err((activity, error)) => {
                         self.progress.lock().blocked_by = Some(error.to_string());
                         self.store.report(activity, error);
-                        pause = RETRY_BACKOFF;
+                        pause = interval::BLOCKED_RETRY;
                     }
                 }
             }

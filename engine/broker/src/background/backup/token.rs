@@ -13,11 +13,10 @@ use highwater_metadata::{MetadataRecord, MetadataState};
 use highwater_protocol_peer::PeerRejection;
 use highwater_remote::ClusterStore;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{ObjectError, info};
+use highwater_runtime::{ObjectError, info, interval};
 use highwater_types::StoreToken;
 
 use super::salvage::salvage_tiers;
-use super::{RETRY_BACKOFF, TICK};
 use crate::background::remote::{
     Activity, OWNER_CHECK_INTERVAL, RemoteError, RemoteStore, StoreRole,
 };
@@ -55,7 +54,7 @@ impl TokenKeeper {
                 .flatten()
             else {
                 renewed = None;
-                ctx.runtime.sleep(TICK).await;
+                ctx.runtime.sleep(interval::OBJECT_STORE).await;
                 continue;
             };
             let changes = change_count(&ctx.metadata.state());
@@ -68,7 +67,7 @@ impl TokenKeeper {
                 match self.renew(&store).await {
                     Ok(()) => renewed = Some((store, changes, now)),
                     Err(error) => {
-                        pause = RETRY_BACKOFF;
+                        pause = interval::BLOCKED_RETRY;
                         self.report(&error);
                     }
                 }

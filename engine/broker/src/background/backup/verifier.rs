@@ -6,10 +6,10 @@ use std::sync::Arc;
 use highwater_protocol_peer::{PeerRejection, RecordVerification};
 use highwater_remote::{ClusterStore, FIRST_SALVAGE_ID};
 use highwater_runtime::task::Semaphore;
-use highwater_runtime::{Lock, error, info};
+use highwater_runtime::{Lock, error, info, interval};
 use highwater_types::{Verification, VerifyCursor, VerifyStep};
 
-use super::{RETRY_BACKOFF, TICK, has_passed};
+use super::has_passed;
 use crate::background::remote::{Activity, RemoteError, RemoteStore};
 use crate::base::context::BrokerContext;
 use crate::control::controller_client::{ControllerClient, FORWARD_TIMEOUT};
@@ -89,10 +89,10 @@ impl Verifier {
             };
             if let Err(error) = stepped {
                 self.store.report(Activity::Verification, error);
-                ctx.runtime.sleep(RETRY_BACKOFF).await;
+                ctx.runtime.sleep(interval::BLOCKED_RETRY).await;
             }
         }
-        ctx.runtime.sleep(TICK).await;
+        ctx.runtime.sleep(interval::OBJECT_STORE).await;
         *self.scheduled.lock() = None;
     }
 

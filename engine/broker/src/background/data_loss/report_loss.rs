@@ -7,10 +7,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_protocol_peer::{PeerRejection, ReportLost, ReportUnreadable, Request};
-use highwater_runtime::error;
+use highwater_runtime::{error, interval};
 use highwater_types::{TopicIdPartition, plant};
 
 use crate::background::repair::Repairer;
@@ -21,9 +20,6 @@ use crate::replicas::logs::start_report::StartReport;
 
 /// A report is abandoned after this many unexpected responses.
 const ATTEMPTS_MAX: u32 = 100;
-
-/// Delay before retrying a log that could not be read.
-const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
 /// Reports replicas that lack committed records to the controller.
 pub(crate) struct LossReporter {
@@ -65,7 +61,7 @@ impl LossReporter {
             .any(|partition| ctx.has_other_eligible_replica(partition))
         {
             // The I/O error may have been transient.
-            ctx.runtime.sleep(REOPEN_DELAY).await;
+            ctx.runtime.sleep(interval::BLOCKED_RETRY).await;
             self.publisher.retry_offline_partitions().await;
         }
         let catalog = ctx.catalog();

@@ -14,15 +14,12 @@ use std::time::Duration;
 use highwater_metadata::state::LeaderlessPartitions;
 use highwater_protocol_peer::ReportLogEnds;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{LogLimiter, info, warn};
+use highwater_runtime::{LogLimiter, info, interval, warn};
 use highwater_types::{LogEndReport, TopicIdPartition};
 
 use crate::base::context::BrokerContext;
-use crate::control::controller_client::{CALL_LIMIT, ControllerClient, RETRY_BACKOFF};
+use crate::control::controller_client::{CALL_LIMIT, ControllerClient};
 use crate::replicas::leadership::Leadership;
-
-/// The maximum time between two checks. A log can come online without a metadata change.
-const INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long partitions wait for the same brokers before that is logged.
 const LOG_DELAY: Duration = Duration::from_secs(2);
@@ -61,9 +58,15 @@ impl UncleanRecovery {
         while !self.ctx.is_stopping() {
             self.log_wait();
             if self.report_log_ends().await {
-                self.ctx.runtime.sleep(RETRY_BACKOFF).await;
+                self.ctx.runtime.sleep(interval::RETRY).await;
             } else {
-                timeout(&self.ctx.runtime, INTERVAL, self.ctx.metadata.next_event()).await;
+                // A log can come online without a metadata change.
+                timeout(
+                    &self.ctx.runtime,
+                    interval::SLOW_TICK,
+                    self.ctx.metadata.next_event(),
+                )
+                .await;
             }
         }
     }

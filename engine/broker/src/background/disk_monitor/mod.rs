@@ -9,16 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use highwater_protocol_peer::{Handlers, ProbeDisk, ReportDisk};
-use highwater_runtime::{info, warn};
+use highwater_runtime::{info, interval, warn};
 use highwater_types::DiskProblem;
 
 use self::detector::{Detector, is_outlier};
 use self::probe::Probe;
 use crate::base::context::BrokerContext;
 use crate::control::controller_client::ControllerClient;
-
-/// The pause between two samples.
-const INTERVAL: Duration = Duration::from_millis(250);
 
 /// The timeout of a request. No sample counts for longer, because the process may have been paused.
 const CALL_LIMIT: Duration = Duration::from_millis(500);
@@ -73,7 +70,7 @@ impl DiskMonitor {
         while !ctx.is_stopping() {
             let began = ctx.runtime.mono();
             self.report(&detector).await;
-            ctx.runtime.sleep(INTERVAL).await;
+            ctx.runtime.sleep(interval::TICK).await;
             let latency = self.outlier_latency().await;
             let elapsed = ctx.runtime.mono().saturating_sub(began).min(CALL_LIMIT);
             let was_slow = detector.is_slow();

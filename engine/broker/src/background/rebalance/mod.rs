@@ -16,19 +16,13 @@ use std::time::Duration;
 use highwater_metadata::rebalance::{Amount, DiskUsage, Plan, RebalanceGoal};
 use highwater_metadata::state::{BrokerStatus, Election};
 use highwater_protocol_peer::{Discover, PeerRejection};
-use highwater_runtime::Lock;
 use highwater_runtime::task::Semaphore;
+use highwater_runtime::{Lock, interval};
 use highwater_types::{BrokerId, Knob, TopicIdPartition};
 
 use self::execution::Execution;
 use crate::base::context::BrokerContext;
 use crate::control::controller_client::ControllerClient;
-
-/// The pause between two steps of a rebalance.
-const STEP_INTERVAL: Duration = Duration::from_millis(100);
-
-/// How often the task checks for a rebalance.
-const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How often replication factors are checked.
 const GROWTH_INTERVAL: Duration = Duration::from_secs(2);
@@ -59,7 +53,7 @@ impl Rebalancer {
     /// Runs until the broker stops.
     pub(crate) async fn run(self: Arc<Self>) {
         while !self.ctx.is_stopping() {
-            self.ctx.runtime.sleep(IDLE_INTERVAL).await;
+            self.ctx.runtime.sleep(interval::TICK).await;
             self.run_as_controller().await;
         }
     }
@@ -97,9 +91,9 @@ impl Rebalancer {
                 obstacle = execution.step(running).await.err();
             }
             let pause = match (running, &obstacle) {
-                (Some(_), None) => STEP_INTERVAL,
+                (Some(_), None) => interval::POLL,
                 (_, Some(PeerRejection::Impossible(_))) => GROWTH_INTERVAL,
-                _ => IDLE_INTERVAL,
+                _ => interval::TICK,
             };
             *self.obstacle.lock() = obstacle.map(|obstacle| obstacle.to_string());
             ctx.runtime.sleep(pause).await;

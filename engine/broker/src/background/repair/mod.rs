@@ -34,7 +34,7 @@ use highwater_log::{
 use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::{Chunk, PeerRejection, Request, SegmentFetch};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{DiskError, Lock, error, warn};
+use highwater_runtime::{DiskError, Lock, error, interval, warn};
 use highwater_types::{BrokerId, Offset, SealedReport, SealedSegment, SegmentNo, TopicIdPartition};
 
 use crate::background::repair::rebuild::{DeletedPrefix, Source};
@@ -44,12 +44,6 @@ use crate::background::repair::unrepaired::Unrepaired;
 use crate::base::context::BrokerContext;
 use crate::base::peer::{Link, PeerError};
 use crate::control::controller_client::ControllerClient;
-
-/// How often the task checks whether a failed repair is due for a retry.
-const TICK: Duration = Duration::from_secs(1);
-
-/// Delay before a read that failed with an I/O error is retried.
-const READ_PAUSE: Duration = Duration::from_millis(200);
 
 /// Timeouts for connecting and for each response.
 const DIAL_LIMIT: Duration = Duration::from_secs(1);
@@ -105,7 +99,12 @@ impl Repairer {
     pub(crate) async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
         while !ctx.is_stopping() {
-            timeout(&ctx.runtime, TICK, self.corruption.notified()).await;
+            timeout(
+                &ctx.runtime,
+                interval::SLOW_TICK,
+                self.corruption.notified(),
+            )
+            .await;
             let now = ctx.runtime.mono();
             let mut suspects = self
                 .unrepaired
@@ -188,7 +187,7 @@ impl Repairer {
             && matches!(corruption.reason, CorruptionKind::Disk(_))
         {
             // The I/O error may be transient.
-            ctx.runtime.sleep(READ_PAUSE).await;
+            ctx.runtime.sleep(interval::DISK_RETRY).await;
             found = verify_segment(ctx, partition, no, Duration::ZERO).await;
         }
         let record = recorded_segment(ctx, partition, no);

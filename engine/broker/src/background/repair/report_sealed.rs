@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use highwater_partition::{Partition, UnreportedSegments};
 use highwater_protocol_peer::ReportSealed;
+use highwater_runtime::interval;
 use highwater_types::{Knob, SealedReport, SealedSegment, SegmentNo, TopicIdPartition};
 
 use crate::background::repair::Repairer;
@@ -16,9 +17,6 @@ use crate::base::catalog::TopicEntry;
 use crate::base::context::BrokerContext;
 use crate::control::controller_client::ControllerClient;
 use crate::replicas::jobs::{Attempt, Outcome, PartitionJob};
-
-/// How long reports are collected for one commit.
-const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout for the request to the controller.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -46,7 +44,8 @@ impl PartitionJob for SealedReporter {
     async fn run(&self, partition: &Arc<Partition>, _: Attempt) -> Outcome {
         let runtime = &self.ctx.runtime;
         if self.unsent.borrow().is_empty() {
-            self.send_at.set(runtime.mono() + INTERVAL);
+            // Reports are collected until then, and share one commit.
+            self.send_at.set(runtime.mono() + interval::SLOW_TICK);
         }
         if let Some(update) = self.unrecorded(partition)
             && !self.unsent.borrow().iter().any(|report| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_log::{Corruption, CorruptionKind, SegmentDigest};
 use highwater_partition::Partition;
-use highwater_runtime::{error, info};
+use highwater_runtime::{error, info, interval};
 use highwater_types::{Position, SealedSegment, SegmentNo, TopicIdPartition};
 
 use super::scrub_position::ScrubPosition;
@@ -21,9 +21,6 @@ const PACE: Duration = Duration::from_millis(50);
 
 /// A smaller round ends within a second, and is not logged.
 const LOGGED_BYTES_MIN: u64 = 20 << 20;
-
-/// How often a waiting scrubber checks whether the interval has changed.
-const TICK: Duration = Duration::from_secs(1);
 
 /// Reads all sealed segments once every `log.scrub.interval.seconds`. Corrupt ones are passed to the
 /// [`super::Repairer`]; a single-node broker reports them.
@@ -42,7 +39,7 @@ impl Scrubber {
         let mut this = Self { ctx, position };
         this.publish_end();
         while !this.ctx.is_stopping() {
-            this.ctx.runtime.sleep(TICK).await;
+            this.ctx.runtime.sleep(interval::SLOW_TICK).await;
             let interval = Duration::from_secs(this.ctx.settings().scrub_interval_s);
             if interval.is_zero()
                 || this.ctx.runtime.mono() < started_at + interval.min(FIRST_AFTER)

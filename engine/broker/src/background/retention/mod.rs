@@ -20,7 +20,7 @@ use highwater_metadata::TopicSettings;
 use highwater_metadata::settings::{Layers, TimestampType};
 use highwater_partition::{Partition, Pressure};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{LogLimiter, info};
+use highwater_runtime::{LogLimiter, info, interval};
 use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use self::age_limit::{AgeLimit, TimestampSource};
@@ -29,10 +29,6 @@ use self::limit_totals::{LimitTotals, local_bytes_max};
 use self::plan::{Cause, Input, TierInput, plan};
 use crate::base::context::BrokerContext;
 use crate::replicas::key_index::KeyIndex;
-
-/// The lower bound of `log.retention.check.interval.ms`, and its upper bound while the disk is full.
-const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
-const FULL_DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The retention task of one broker.
 pub(crate) struct Retention {
@@ -159,12 +155,12 @@ impl Retention {
     fn time_to_check(&self) -> Duration {
         let interval = Duration::from_millis(self.ctx.settings().retention_check_interval_ms);
         let interval = if self.ctx.disk_space.is_low() {
-            interval.min(FULL_DISK_CHECK_INTERVAL)
+            interval.min(interval::SLOW_TICK)
         } else {
             self.first_interval.unwrap_or(interval)
         };
         interval
-            .max(CHECK_INTERVAL_MIN)
+            .max(interval::TICK)
             .saturating_sub(self.ctx.runtime.mono() - self.checked_at)
     }
 
@@ -178,7 +174,7 @@ impl Retention {
         // A disk that is short of space waits for no interval, and not for `file.delete.delay.ms`.
         let is_urgent = (space.is_short() || space.packs_all()) && now >= self.size_check_at;
         if is_urgent {
-            self.size_check_at = now + CHECK_INTERVAL_MIN;
+            self.size_check_at = now + interval::TICK;
         }
         let checks_size = is_check || is_urgent;
         let over_budget = self.budget.round();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_remote::{ChunkTable, ClusterStore, Manifest, ObjectId};
 use highwater_runtime::task::{LocalBoxFuture, Notify, Semaphore, oneshot};
-use highwater_runtime::{Lock, LruCache, ObjectError, Runtime};
+use highwater_runtime::{Lock, LruCache, ObjectError, Runtime, interval};
 use highwater_types::{Knob, MemoryKind, Principal};
 
 use crate::background::remote::{Activity, RemoteError, RemoteStore, StoreRole};
@@ -24,8 +24,6 @@ const DOWNLOADS_MAX: Knob<usize> = Knob::new("tier.downloads", 8);
 const UNPACKS_MAX: usize = 2;
 /// A principal with this many unfinished loads waits before it starts another.
 const LOADS_PER_PRINCIPAL_MAX: Knob<usize> = Knob::new("tier.principal.loads", 32);
-/// A failed load is not repeated for this long.
-const FAILURE_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Completes when a read should be tried again. Dropping it does not cancel the load.
 pub type Loading = LocalBoxFuture<'static, ()>;
@@ -108,7 +106,7 @@ impl Loads {
             .or_else(|| self.cache(part).get((id, part)))
         {
             Some(Ok(value)) => Ok(Some(value)),
-            Some(Err(at)) if self.runtime.mono() < at + FAILURE_BACKOFF => Err(Miss::Failed),
+            Some(Err(at)) if self.runtime.mono() < at + interval::OBJECT_STORE => Err(Miss::Failed),
             _ => running
                 .waiters
                 .get_mut(&(id, part))

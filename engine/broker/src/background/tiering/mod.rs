@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use highwater_partition::{EpochFence, OffsetError, Offsets, Partition, Watermarks};
 use highwater_protocol_peer::{CommitTier, Handlers};
+use highwater_runtime::interval;
 use highwater_runtime::task::timeout;
 use highwater_types::{
     EpochEnd, LeaderEpoch, Offset, Principal, RemoteLog, Tier, TopicIdPartition,
@@ -34,11 +35,8 @@ use self::uploader::Uploader;
 use crate::background::remote::RemoteStore;
 use crate::base::context::BrokerContext;
 use crate::control::controller::requests::commit_rejection;
-use crate::control::controller_client::{CALL_LIMIT, ControllerClient, RETRY_BACKOFF};
+use crate::control::controller_client::{CALL_LIMIT, ControllerClient};
 use crate::replicas::jobs::runner::JobRunner;
-
-/// A commit that the local metadata does not show after this time is sent again.
-const COMMIT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The tiered records of one broker's partitions. All methods also apply to partitions without any.
 pub struct Tiers {
@@ -240,7 +238,7 @@ impl Tiers {
                 .ok_or(OffsetError::DeleteNotReplicated)?;
             if timeout(&ctx.runtime, left, self.commit(key, epoch, &tier, log)).await != Some(true)
             {
-                ctx.runtime.sleep(RETRY_BACKOFF).await;
+                ctx.runtime.sleep(interval::RETRY).await;
             }
         }
         Ok(to)
@@ -278,12 +276,13 @@ impl Tiers {
             && !ctx.is_stopping()
         {
             if ctx.runtime.mono() < send_at {
-                timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
+                timeout(&ctx.runtime, interval::RETRY, ctx.metadata.next_event()).await;
                 continue;
             }
             ctx.runtime.mark("tier.committing");
             let _ = self.client.call(request.clone(), CALL_LIMIT).await;
-            send_at = ctx.runtime.mono() + COMMIT_RETRY_INTERVAL;
+            // The commit is sent again unless the local metadata shows it by then.
+            send_at = ctx.runtime.mono() + interval::OBJECT_STORE;
         }
         ctx.metadata
             .state()

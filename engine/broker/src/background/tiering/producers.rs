@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use highwater_metadata::PartitionState;
 use highwater_partition::Partition;
-use highwater_runtime::ObjectErrorKind;
+use highwater_runtime::{ObjectErrorKind, interval};
 
 use super::Tiers;
 use crate::background::remote::{Activity, RemoteError, StoreRole};
 use crate::base::catalog::TopicEntry;
 use crate::replicas::jobs::{Attempt, Outcome, PartitionJob};
 
-const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// After this many reads of a damaged object, the replica leads without the state.
 const DAMAGED_READS_MAX: u32 = 5;
 
@@ -27,7 +26,7 @@ impl PartitionJob for ProducerLoader {
     }
 
     fn interval(&self) -> Duration {
-        super::uploader::TICK
+        interval::OBJECT_STORE
     }
 
     fn priority(&self, topic: &TopicEntry, partition: &Partition) -> Option<u32> {
@@ -83,7 +82,7 @@ impl Tiers {
                         matches!(&error, RemoteError::Store(cause) if matches!(cause.kind, ObjectErrorKind::NotFound | ObjectErrorKind::Corrupt)),
                     );
                     self.store.report_for(Activity::Read, key, error);
-                    self.ctx.runtime.sleep(RETRY_BACKOFF).await;
+                    self.ctx.runtime.sleep(interval::OBJECT_STORE).await;
                 }
             }
         }

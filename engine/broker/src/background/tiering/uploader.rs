@@ -13,7 +13,7 @@ use highwater_log::ReadError;
 use highwater_partition::{OffsetError, Partition, Watermarks};
 use highwater_record::{CrcSeed, write_placeholder};
 use highwater_remote::{ChunkBuilder, LogEditor, NewChunk, ObjectId};
-use highwater_runtime::error;
+use highwater_runtime::{error, interval};
 use highwater_types::{LeaderEpoch, ObjectWriter, Offset, Tier, plant};
 
 use super::Tiers;
@@ -25,13 +25,10 @@ use crate::base::catalog::TopicEntry;
 use crate::base::context::BrokerContext;
 use crate::replicas::jobs::{Attempt, Outcome, PartitionJob};
 
-pub(super) const TICK: Duration = Duration::from_millis(500);
 /// Unused cache entries are released this often.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 /// A chunk has the state of at most this many producers, in up to 1 MB.
 const PRODUCERS_MAX: usize = 5_000;
-/// A task pauses this long after a failure, so that an outage costs little CPU time.
-const TASK_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The job for the partitions that have something to upload or expire.
 pub(super) struct Uploader {
@@ -68,7 +65,7 @@ impl PartitionJob for Uploader {
     }
 
     fn interval(&self) -> Duration {
-        TICK
+        interval::OBJECT_STORE
     }
 
     fn begin_check(&self) {
@@ -120,14 +117,14 @@ impl PartitionJob for Uploader {
             }
             // The controller reports why the cluster does not own the store.
             Err(RemoteError::OtherOwner | RemoteError::Peer(_)) => {
-                self.ctx.runtime.sleep(TASK_BACKOFF).await;
+                self.ctx.runtime.sleep(interval::OBJECT_STORE).await;
                 Outcome::Failed
             }
             Err(error) => {
                 self.tiers
                     .store
                     .report_for(Activity::Upload, partition.key(), error);
-                self.ctx.runtime.sleep(TASK_BACKOFF).await;
+                self.ctx.runtime.sleep(interval::OBJECT_STORE).await;
                 Outcome::Failed
             }
         }

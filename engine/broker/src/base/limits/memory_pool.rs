@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
-use highwater_runtime::{Gauge, LimitMonitor, Lock, MemoryAccount, Runtime};
+use highwater_runtime::{Gauge, LimitMonitor, Lock, MemoryAccount, Runtime, interval};
 use highwater_types::{FairUsage, MemoryKind, Principal, Resource, plant};
 
 /// Ordinary clients release their memory within this time.
@@ -161,9 +161,6 @@ struct Entry {
 pub struct Reservation(Option<(Arc<MemoryPool>, Key)>);
 
 impl MemoryPool {
-    /// How often a connection that was not admitted asks again.
-    pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
     /// The bytes that are counted.
     #[inline]
     pub fn used(&self) -> usize {
@@ -392,9 +389,7 @@ impl State {
         let is_dominant = held > self.usage.used() / 2;
         let is_unfair = is_dominant && waiter.is_some_and(|waiter| waiter != largest);
         // Thousands of connections may be waiting.
-        if self.searched_at[usize::from(is_unfair)]
-            .is_some_and(|at| now < at + MemoryPool::RETRY_INTERVAL)
-        {
+        if self.searched_at[usize::from(is_unfair)].is_some_and(|at| now < at + interval::RETRY) {
             return None;
         }
         let candidates = self

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::settings::Protocol;
-use highwater_runtime::{LimitMonitor, Runtime};
+use highwater_runtime::{LimitMonitor, Runtime, interval};
 use highwater_types::MemoryKind;
 
 use super::memory_pool::{MemoryHolder, MemoryPool, PoolConfig, Reservation};
@@ -125,8 +125,8 @@ impl PartialRequest {
         if must_wait {
             // The client has not stalled: it waits for the broker.
             self.reservation.mark_progress();
-            self.due += MemoryPool::RETRY_INTERVAL;
-            return Next::Pause(MemoryPool::RETRY_INTERVAL);
+            self.due += interval::RETRY;
+            return Next::Pause(interval::RETRY);
         }
         Next::Read(due - now)
     }

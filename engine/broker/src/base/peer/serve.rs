@@ -17,7 +17,7 @@ use highwater_protocol_peer::{
 };
 use highwater_runtime::task::{Either, oneshot, select_biased, timeout};
 use highwater_runtime::{
-    LimitMonitor, Listener, LogLimiter, NetError, Reader, Runtime, Writer, warn,
+    LimitMonitor, Listener, LogLimiter, NetError, Reader, Runtime, Writer, interval, warn,
 };
 use highwater_types::{FairUsage, Principal, Resource};
 
@@ -49,12 +49,6 @@ const CALLS_BYTES_MAX: usize = 2 * PEER_FRAME_BYTES_MAX;
 
 /// Limit on the bytes of replies queued for one connection.
 const REPLIES_BYTES_MAX: usize = 2 * PEER_FRAME_BYTES_MAX;
-
-/// Backoff after `accept` failed for lack of resources.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Minimum interval between log lines about rejected connections: peers retry every second.
-const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// Handles peer requests. One instance serves all connections.
 pub(crate) trait Service: 'static {
@@ -113,7 +107,7 @@ pub(crate) async fn serve<S: Service>(
                     }
                 });
             }
-            Err(NetError::Exhausted) => runtime.sleep(ACCEPT_PAUSE).await,
+            Err(NetError::Exhausted) => runtime.sleep(interval::POLL).await,
             Err(_) => return,
         }
     }
@@ -197,7 +191,10 @@ impl<S: Service> Acceptor<S> {
 
     fn log_rate_limited(&self, line: std::fmt::Arguments<'_>) {
         let now = self.runtime.mono();
-        if let Some(suppressed) = self.rejection_log.try_log(now, LOG_PAUSE) {
+        if let Some(suppressed) = self
+            .rejection_log
+            .try_log(now, LogLimiter::CONNECTION_INTERVAL)
+        {
             warn!(self.runtime, suppressed = suppressed, "{line}");
         }
     }

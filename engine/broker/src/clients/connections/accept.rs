@@ -19,12 +19,9 @@ use highwater_types::{LimitExceeded, Principal};
 use super::registry::LOGGED_IN;
 use super::{ClientConnection, Connections};
 use crate::base::counters::ListenerCounters;
-use crate::clients::accepted::{Accepted, LOG_PAUSE};
+use crate::clients::accepted::Accepted;
 use crate::clients::proxy_protocol::{ProxyError, read_client_address};
 use crate::clients::quotas::Admission;
-
-/// Backoff after `accept` ran out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// At the limit, new connections wait in the listen backlog, as in Kafka: those of a fleet that
 /// reconnects replace its old ones. They are rejected once none has found room for this long.
@@ -117,7 +114,7 @@ impl Connections {
                         runtime.yield_to_io().await;
                     }
                 }
-                Err(NetError::Exhausted) => runtime.sleep(ACCEPT_PAUSE).await,
+                Err(NetError::Exhausted) => runtime.sleep(interval::POLL).await,
                 Err(_) => return,
             }
         }
@@ -221,8 +218,10 @@ impl Connections {
                 Err(ProxyError::Closed) => return None,
                 Err(why) => {
                     count_failure();
-                    let (suppressed, name) =
-                        (log.try_log(runtime.mono(), LOG_PAUSE)?, &*listener.name);
+                    let (suppressed, name) = (
+                        log.try_log(runtime.mono(), LogLimiter::CONNECTION_INTERVAL)?,
+                        &*listener.name,
+                    );
                     warn!(
                         runtime,
                         client_address = %peer,

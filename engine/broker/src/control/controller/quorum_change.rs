@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use highwater_metadata::Metadata;
 use highwater_quorum::{Change, ChangeError, Member};
-use highwater_runtime::Runtime;
 use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::{Runtime, interval};
 use highwater_types::BrokerId;
 
-/// How long a voter change waits for heartbeat responses, and how often it polls for them.
+/// How long a voter change waits for heartbeat responses.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
-const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why the membership of the quorum was not changed.
 #[derive(Debug, thiserror::Error)]
@@ -112,6 +111,6 @@ async fn check_live_majority(
         if runtime.mono() >= began + LIVENESS_TIMEOUT {
             return Err(QuorumChangeError::NoLiveMajority(unresponsive[0].id));
         }
-        runtime.sleep(LIVENESS_POLL_INTERVAL).await;
+        runtime.sleep(interval::RETRY).await;
     }
 }

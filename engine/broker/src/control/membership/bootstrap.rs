@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_protocol_peer::{Discover, Discovered, PeerRejection};
-use highwater_runtime::{LogLimiter, Runtime, info, warn};
+use highwater_runtime::{LogLimiter, Runtime, info, interval, warn};
 use highwater_types::{BrokerId, ClusterLevel, LevelRange};
 
 use crate::base::config::ClusterConfig;
@@ -27,9 +27,6 @@ pub(super) const STARTUP_GRACE: Duration = Duration::from_secs(2);
 /// A cluster member reconnects to an unreachable member within this time: one connection attempt
 /// plus the backoff.
 const RECONNECT_WINDOW: Duration = Duration::from_secs(5);
-
-/// Backoff between discovery rounds.
-pub(super) const BACKOFF: Duration = Duration::from_millis(100);
 
 /// What a node with an empty data directory does at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +100,7 @@ pub(crate) async fn discover_cluster(
         if empty_timer.observe(is_empty, now) >= pause && is_empty && is_first {
             return BootstrapAction::Create(level);
         }
-        runtime.sleep(BACKOFF).await;
+        runtime.sleep(interval::POLL).await;
     }
 }
 
@@ -125,7 +122,7 @@ async fn discover_without_peers(
         if peers.is_expected_member() {
             return BootstrapAction::Abort;
         }
-        runtime.sleep(BACKOFF).await;
+        runtime.sleep(interval::POLL).await;
     }
     BootstrapAction::Create(supported.max)
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_protocol_peer::Discover;
+use highwater_runtime::interval;
 use highwater_types::{BrokerId, plant};
 
 use super::bootstrap::DISCOVER_TIMEOUT;
@@ -16,7 +17,6 @@ use crate::base::context::BrokerContext;
 use crate::base::peer::{Conflict, ForeignNodes, PeerError};
 use crate::control::controller_client::ControllerClient;
 
-const INTERVAL: Duration = Duration::from_secs(1);
 /// A node that has had a controller waits this long for the next one, before it accepts that a
 /// recovered cluster has superseded its own.
 const ELECTION_GRACE: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ impl ConflictWatch {
     pub(crate) async fn run(mut self) {
         while !self.ctx.is_stopping() {
             self.check_missing_members().await;
-            self.ctx.runtime.sleep(INTERVAL).await;
+            self.ctx.runtime.sleep(interval::SLOW_TICK).await;
         }
     }
 

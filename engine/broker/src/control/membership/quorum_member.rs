@@ -7,18 +7,15 @@ use std::time::Duration;
 
 use highwater_protocol_peer::{Discover, Discovered, PeerRejection};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{LogLimiter, error, warn};
+use highwater_runtime::{LogLimiter, error, interval, warn};
 
-use super::bootstrap::{BACKOFF, DISCOVER_TIMEOUT, STARTUP_GRACE};
+use super::bootstrap::{DISCOVER_TIMEOUT, STARTUP_GRACE};
 use crate::base::config::ClusterConfig;
 use crate::base::context::{BrokerContext, QuorumRole};
 use crate::control::controller_client::ControllerClient;
 
 /// How long a node that was added to the quorum waits for metadata before it repeats the request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Interval between a learner's requests to become a voter.
-const VOTER_PAUSE: Duration = Duration::from_millis(500);
 
 /// Reasons why a node cannot direct a joining node to a controller.
 const HAS_NO_CONTROLLER: &str = "knows no controller; a majority of the voters must be up";
@@ -123,7 +120,7 @@ impl QuorumMember {
             if let Some(leader) = leader_address.filter(|leader| !addresses.contains(leader)) {
                 addresses.insert(0, leader);
             }
-            ctx.runtime.sleep(BACKOFF).await;
+            ctx.runtime.sleep(interval::POLL).await;
         }
         let state = ctx.metadata.state();
         peers.set_cluster_id(state.cluster_id(), state.recovery_id());
@@ -149,7 +146,7 @@ impl QuorumMember {
             // disk again.
             let entries_restored = async {
                 while ctx.metadata.quorum().status().lost_entries {
-                    timeout(&ctx.runtime, BACKOFF, ctx.metadata.next_event()).await;
+                    timeout(&ctx.runtime, interval::POLL, ctx.metadata.next_event()).await;
                 }
             };
             timeout(&ctx.runtime, JOIN_TIMEOUT, entries_restored).await;
@@ -158,7 +155,12 @@ impl QuorumMember {
 
     async fn await_cluster_id(&self) {
         while !self.ctx.metadata.state().has_cluster_id() {
-            timeout(&self.ctx.runtime, BACKOFF, self.ctx.metadata.next_event()).await;
+            timeout(
+                &self.ctx.runtime,
+                interval::POLL,
+                self.ctx.metadata.next_event(),
+            )
+            .await;
         }
     }
 
@@ -200,7 +202,7 @@ impl QuorumMember {
                 // The quorum's status shows the result.
                 let _ = self.client.call(request, DISCOVER_TIMEOUT * 5).await;
             }
-            ctx.runtime.sleep(VOTER_PAUSE).await;
+            ctx.runtime.sleep(interval::TICK).await;
         }
     }
 }

@@ -16,7 +16,7 @@ use highwater_metadata::BrokerState;
 use highwater_metadata::state::Registration as MetadataRegistration;
 use highwater_protocol_peer::{Heartbeat, HeartbeatAck, PeerRejection, Registration, Response};
 use highwater_runtime::task::{select_biased, timeout};
-use highwater_runtime::{LogLimiter, error, warn};
+use highwater_runtime::{LogLimiter, error, interval, warn};
 use highwater_types::{DeletionInputs, Release};
 
 use crate::base::config::ClusterConfig;
@@ -24,7 +24,7 @@ use crate::base::context::BrokerContext;
 use crate::base::limits::retention_budget::volume_bytes;
 use crate::control::controller::Controller;
 use crate::control::controller_client::{
-    CALL_LIMIT, ControllerCallError, ControllerClient, DISCOVER_TIMEOUT, RETRY_BACKOFF,
+    CALL_LIMIT, ControllerCallError, ControllerClient, DISCOVER_TIMEOUT,
 };
 use crate::control::membership::quorum_member::QuorumMember;
 use crate::control::publisher::MetadataPublisher;
@@ -35,9 +35,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A registered node logs a warning after receiving no metadata for this long.
 const NO_METADATA_LOG_DELAY: Duration = Duration::from_secs(10);
-
-/// Backoff after a rejection that needs an operator, for example of a decommissioned broker.
-const REJECTED_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Whether the logs still have all records of the previous incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,7 +196,7 @@ impl Membership {
                                 ctx.address
                             );
                         }
-                        timeout(&ctx.runtime, RETRY_BACKOFF, ctx.metadata.next_event()).await;
+                        timeout(&ctx.runtime, interval::RETRY, ctx.metadata.next_event()).await;
                     }
                     ctx.data_dir
                         .confirm_incarnation(registration.incarnation)
@@ -213,7 +210,9 @@ impl Membership {
                         "the controller rejected this node's registration: {rejection}"
                     );
                 }
-                Ok(Err(PeerRejection::Impossible(_))) => ctx.runtime.sleep(REJECTED_BACKOFF).await,
+                Ok(Err(PeerRejection::Impossible(_))) => {
+                    ctx.runtime.sleep(interval::BLOCKED_RETRY).await
+                }
                 Ok(_) => {}
                 Err(error) if may_log() => {
                     let unreachable = self.unreachable_nodes().await;
@@ -338,7 +337,7 @@ impl Membership {
                     | Err(PeerRejection::StaleIncarnation),
                 )
                 | Err(_) => break,
-                Ok(_) => ctx.runtime.sleep(RETRY_BACKOFF).await,
+                Ok(_) => ctx.runtime.sleep(interval::RETRY).await,
             }
         }
         self.controller.resign().await;

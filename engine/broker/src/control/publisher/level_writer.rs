@@ -5,13 +5,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use highwater_runtime::{DiskError, warn};
+use highwater_runtime::{DiskError, interval, warn};
 
 use crate::base::context::BrokerContext;
-
-const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Raises the level of the data directory, and retries in the background while the disk is full.
 #[derive(Default)]
@@ -45,7 +42,7 @@ impl LevelWriter {
 
 async fn retry(ctx: Arc<BrokerContext>, is_retrying: Arc<AtomicBool>) {
     while is_retrying.load(Ordering::Relaxed) {
-        ctx.runtime.sleep(RETRY_BACKOFF).await;
+        ctx.runtime.sleep(interval::BLOCKED_RETRY).await;
         let _guard = ctx.metadata.changes().await;
         if ctx.is_stopping() || write(&ctx).await.is_ok() {
             is_retrying.store(false, Ordering::Relaxed);

@@ -5,15 +5,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_runtime::interval;
 use highwater_runtime::task::timeout;
 
 use super::queue::JobQueue;
 use super::{Outcome, PartitionJob};
 use crate::base::context::BrokerContext;
 
-/// The bounds of one sleep. The upper one lets a changed interval take effect.
+/// The shortest sleep. The longest is [`interval::SLOW_TICK`], so that a changed interval takes effect.
 const SLEEP_MIN: Duration = Duration::from_millis(10);
-const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// The tasks of one job, which all run on one core.
 ///
@@ -46,8 +46,13 @@ impl<J: PartitionJob> JobRunner<J> {
                 .job
                 .interval()
                 .saturating_sub(runtime.mono() - checked_at);
-            timeout(runtime, left.clamp(SLEEP_MIN, SLEEP_MAX), wakeup.notified()).await;
-            if wakeup.take().is_empty() && left > SLEEP_MAX {
+            timeout(
+                runtime,
+                left.clamp(SLEEP_MIN, interval::SLOW_TICK),
+                wakeup.notified(),
+            )
+            .await;
+            if wakeup.take().is_empty() && left > interval::SLOW_TICK {
                 continue;
             }
             checked_at = runtime.mono();

@@ -33,9 +33,6 @@ use crate::base::context::BrokerContext;
 use crate::base::peer::Link;
 use crate::replicas::replication::throttle::ReplicationThrottle;
 
-/// How often a replica for which the volume has no space checks that again.
-const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
 /// The maximum record bytes per fetch, and the lower bound to which that shrinks on a slow link.
 const FETCH_BYTES: u32 = 4 << 20;
 const FETCH_BYTES_MIN: u32 = 64 << 10;
@@ -52,10 +49,6 @@ const FETCH_MAX: Duration = Duration::from_secs(100);
 
 /// Timeout for connecting to a leader.
 const DIAL_LIMIT: Knob<Duration> = Knob::new("replication.dial.ms", Duration::from_secs(1));
-
-/// Backoff after a failure. A partition that the leader could not read backs off four times as
-/// long.
-const BACKOFF: Duration = Duration::from_millis(50);
 
 /// The replica fetchers of one broker.
 ///
@@ -181,7 +174,7 @@ impl ReplicaFetchers {
                         .await
                 }
                 // If the leader is down, the metadata soon names a new one.
-                Err(_) => ctx.runtime.sleep(BACKOFF).await,
+                Err(_) => ctx.runtime.sleep(interval::RETRY).await,
             }
         }
     }
@@ -241,7 +234,7 @@ impl ReplicaFetchers {
                     Either::First(Ok(Ok(responses))) => break responses,
                     Either::First(_) => {
                         size.shrink();
-                        return ctx.runtime.sleep(BACKOFF).await;
+                        return ctx.runtime.sleep(interval::RETRY).await;
                     }
                     Either::Second(()) => {
                         let SessionChanges {
@@ -253,7 +246,7 @@ impl ReplicaFetchers {
                         session.unconfirmed.extend(&keys);
                         if !keys.is_empty() && !link.notify(Notice::Progress(positions)) {
                             // The send queue is full: report these positions again.
-                            ctx.runtime.sleep(BACKOFF).await;
+                            ctx.runtime.sleep(interval::RETRY).await;
                             keys.into_iter().for_each(|key| ready_set.notify(key));
                         }
                     }
@@ -315,7 +308,7 @@ impl ReplicaFetchers {
                 && is_in_budget()
                 && !partition.membership().is_in_sync
             {
-                partition.refetch_after(ROOM_POLL_INTERVAL);
+                partition.refetch_after(interval::BLOCKED_RETRY);
                 continue;
             }
             // A partition has no position while it recovers from a disk error or fsyncs a truncation or
@@ -349,7 +342,7 @@ impl ReplicaFetchers {
                 continue;
             };
             if response.result == FetchResult::Unavailable {
-                partition.refetch_after(4 * BACKOFF);
+                partition.refetch_after(interval::DISK_RETRY);
                 continue;
             }
             if let FetchResult::Records { bytes, .. } = &response.result {

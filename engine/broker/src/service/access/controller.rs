@@ -6,16 +6,13 @@ use std::time::Duration;
 use highwater_metadata::NewTopic;
 use highwater_protocol_peer::{self as peer, AllocateProducerIds, CreateTopics, PeerRejection};
 use highwater_runtime::task::{LocalBoxFuture, select_biased};
-use highwater_runtime::warn;
+use highwater_runtime::{interval, warn};
 use highwater_types::{Principal, ProducerId};
 
 use crate::Broker;
 
 /// Timeout for creating topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How often the creation of topics checks whether the controller is still the same.
-const CONTROLLER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Timeout for allocating a block of producer ids.
 const ALLOCATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +43,7 @@ pub fn create_topics<'a>(
             while broker.is_alone()
                 || controller.is_some() && broker.live_controller() == controller
             {
-                broker.runtime().sleep(CONTROLLER_CHECK_INTERVAL).await;
+                broker.runtime().sleep(interval::POLL).await;
             }
         };
         select_biased(lost, Box::pin(request_topics(broker, topics))).await;

@@ -39,7 +39,7 @@ pub use controller::{
     ProducerIdError, create_topics, next_producer_id, next_producer_id_of, rejected_topics,
 };
 pub use live_offsets::LiveOffsets;
-pub use read::{ReadFailure, Records, read_local, read_uncommitted};
+pub use read::{RESPONSE_TIMEOUT, ReadFailure, Records, read_local, read_uncommitted};
 use read::{handle_committed_end, handle_read};
 pub use read_by_key::read_by_key;
 pub use router::Router;

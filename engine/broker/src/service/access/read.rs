@@ -14,16 +14,17 @@ use highwater_partition::{
 };
 use highwater_protocol_peer::{CommittedEnd, PeerRejection, Read, ReadOutcome, Response};
 use highwater_record::{BatchHead, Corrupt, CrcSeed, Flags, FrameView, StagedBatch, StoredBatch};
+use highwater_runtime::interval;
 use highwater_runtime::task::{LocalBoxFuture, timeout};
 use highwater_types::{LeaderEpoch, Offset, Position, RoutingEpoch, TopicIdPartition};
 
 use super::Router;
-use super::router::LEADER_CHECK_INTERVAL;
 use super::routing_epoch::{self, await_routing_epoch};
 use crate::{Broker, RecordBlock};
 
-/// How long the leader may take to respond, on top of the time that it may wait for records.
-pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long another broker may take to respond to a request for a client, on top of the time that the
+/// request allows it to wait for records.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a leader waits for its log end offset to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -512,7 +513,7 @@ pub(super) async fn await_final_end(
             return Ok(end);
         }
         runtime.mark("access.truncation-awaited");
-        runtime.sleep(LEADER_CHECK_INTERVAL).await;
+        runtime.sleep(interval::POLL).await;
     }
     Err(PeerRejection::unavailable(
         "an ISR or ELR member has not fetched in this leader epoch",
@@ -541,7 +542,7 @@ async fn await_committed_end(
         }
         let fetch = DelayedFetch::new(0);
         let _parked = replica.park(&fetch, Isolation::ReadUncommitted, offsets.high_watermark);
-        timeout(broker.runtime(), LEADER_CHECK_INTERVAL, fetch.woken()).await;
+        timeout(broker.runtime(), interval::POLL, fetch.woken()).await;
     }
     Err(PeerRejection::unavailable(
         "the log end offset was not committed in time",

@@ -7,13 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol_peer::{PeerRejection, Pending, Request, Response};
+use highwater_runtime::interval;
 use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 use crate::{Broker, PeerError, Peers};
-
-/// How often a caller that waits for a leader checks whether there is a new one.
-pub(super) const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One core's connections to the other brokers. They are separate from those that
 /// carry heartbeats, are opened on first use, and pass through the controller if a link has failed.
@@ -100,9 +98,7 @@ impl Router {
         });
         let deadline = broker.runtime().mono() + limit;
         while self.leader(partition) == Some(leader) && broker.runtime().mono() < deadline {
-            if let Some(reply) =
-                timeout(broker.runtime(), LEADER_CHECK_INTERVAL, &mut response).await
-            {
+            if let Some(reply) = timeout(broker.runtime(), interval::POLL, &mut response).await {
                 return reply;
             }
         }

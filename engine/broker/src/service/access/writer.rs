@@ -16,16 +16,16 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use super::read::RESPONSE_TIMEOUT;
 use highwater_protocol_peer::{Append, AppendOutcome, PeerRejection, Response};
 use highwater_record::{BatchBuilder, Flags, Producer, StagedBatch};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Gauge, warn};
+use highwater_runtime::{Gauge, interval, warn};
 use highwater_types::{
     BrokerId, Knob, LeaderEpoch, ProducerEpoch, ProducerId, TopicIdPartition, plant,
 };
 
 use super::append::append_and_commit;
-use super::router::LEADER_CHECK_INTERVAL;
 use super::{Router, encode_batch, next_producer_id};
 pub use fenced::Reroute;
 use receipt::Outcome;
@@ -39,11 +39,6 @@ const BATCH_BYTES: Knob<usize> = Knob::new("writer.batch.bytes", 256 << 10);
 
 /// How long a batch is retried. Kafka's producer: `delivery.timeout.ms`.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long another broker may take to respond to one attempt.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-
-const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Only reserves space in a batch; the real fields are set when it is sent.
 const UNASSIGNED: Producer = Producer {
@@ -194,8 +189,7 @@ impl WriterTask {
         while !self.batches.is_empty() || self.await_records().await {
             let reply = match self.send().await {
                 Err(why) => Err(PeerRejection::unavailable(why)),
-                Ok(()) => match timeout(runtime, LEADER_CHECK_INTERVAL, self.next_response()).await
-                {
+                Ok(()) => match timeout(runtime, interval::POLL, self.next_response()).await {
                     Some(Some(reply)) => reply,
                     None if self.is_expired() => Err(PeerRejection::unavailable(
                         "the ISR did not acknowledge them",
@@ -207,7 +201,7 @@ impl WriterTask {
                 return self.run_fenced(next_sequence, reroute).await;
             }
             if !self.handle_response(reply) {
-                runtime.sleep(RETRY_BACKOFF).await;
+                runtime.sleep(interval::RETRY).await;
             }
         }
     }
@@ -418,7 +412,7 @@ fn send_to(
         batch,
         uses_reserve: false,
     };
-    let response = router.call(leader, request, REQUEST_TIMEOUT);
+    let response = router.call(leader, request, RESPONSE_TIMEOUT);
     Box::pin(async move { response.await.map_err(PeerRejection::unavailable)? })
 }
 

@@ -1,20 +1,18 @@
 //! The coordinators of one kind on this broker, and the lookup of a key's coordinator.
 
 use std::sync::{Arc, MutexGuard};
-use std::time::Duration;
 
 use highwater_metadata::state::NewTopic;
-use highwater_runtime::Lock;
 use highwater_runtime::task::Semaphore;
+use highwater_runtime::{Lock, interval};
 use highwater_types::{BrokerId, TopicId, TopicIdPartition, plant};
 
 use super::{CoordinatorError, EventOf, Service, Shard};
 use crate::{Broker, HostedPartition};
 
 /// How many times a request tries to create the topic, or checks whether another request has
-/// created it, and the backoff between attempts.
+/// created it.
 const CREATE_ATTEMPTS: usize = 20;
-const CREATE_BACKOFF: Duration = Duration::from_millis(25);
 
 /// The coordinators of the service `S` on this broker. Shared by all cores.
 ///
@@ -302,7 +300,7 @@ impl<S: Service> Coordinators<S> {
         crate::service::access::create_topics(broker, &[self.new_topic()]).await;
         if broker.metadata().state().topic(S::TOPIC).is_none() {
             // Another request may be creating the topic, in which case it will exist shortly.
-            broker.runtime().sleep(CREATE_BACKOFF).await;
+            broker.runtime().sleep(interval::RETRY).await;
         }
     }
 }

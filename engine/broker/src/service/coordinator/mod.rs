@@ -9,6 +9,7 @@ mod coordinators;
 mod shard;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_coordinator::machine::Machine;
 use highwater_metadata::settings::{BrokerSettings, InternalTopicSettings};
@@ -19,6 +20,10 @@ pub use coordinators::{Coordinators, partition_of};
 pub use shard::Shard;
 
 use crate::Broker;
+
+/// How long a coordinator on another broker may take to respond. It gives up on a write after five
+/// seconds.
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The events of the machine of the service `S`.
 pub type EventOf<S> = <<S as Service>::Machine as Machine>::Event;

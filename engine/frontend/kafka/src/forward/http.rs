@@ -6,11 +6,10 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::Broker;
-use highwater_broker::access::Router;
+use highwater_broker::access::{RESPONSE_TIMEOUT, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::{Interface, Protocol};
 use highwater_runtime::task::LocalBoxFuture;
@@ -23,9 +22,6 @@ use crate::dispatch::{Reply, dispatch};
 use crate::metrics::CoreCounters;
 
 const LISTENER_PREFIX: &str = "http:";
-
-/// How long another broker may take to respond, as a partition leader or a coordinator.
-const REMOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl KafkaFrontend {
     /// Handles `frame`, a request without its length prefix, as if `who` had sent it to `address`.
@@ -46,7 +42,7 @@ impl KafkaFrontend {
             let mut caller = self.forwarded_caller(&call)?;
             match broker_at(address).filter(|id| *id != self.broker.metadata().broker()) {
                 Some(id) => {
-                    let response = router.call(id, call, REMOTE_TIMEOUT).await.ok()?.ok()?;
+                    let response = router.call(id, call, RESPONSE_TIMEOUT).await.ok()?.ok()?;
                     (!response.is_empty()).then_some(response)
                 }
                 None => {

@@ -24,7 +24,7 @@ use highwater_runtime::{Backoff, LogLimiter, warn};
 use highwater_types::{DeliveryFailure, Offset, Principal, TopicIdPartition};
 
 use super::cached_partition::CachedPartition;
-use super::persister::{LOG_INTERVAL, LOGGED_GROUP_BYTES_MAX};
+use super::persister::LOGGED_GROUP_BYTES_MAX;
 use crate::KafkaFrontend;
 use crate::client::truncated;
 use batch::{BATCH_BYTES, DeadLetterBatch};
@@ -215,7 +215,9 @@ impl DeadLetterWriter {
             it.archive(letters, end);
         });
         if let Some(offset) = batch.too_large
-            && let Some(suppressed) = limits.too_large_log.try_log(runtime.mono(), LOG_INTERVAL)
+            && let Some(suppressed) = limits
+                .too_large_log
+                .try_log(runtime.mono(), LogLimiter::CONNECTION_INTERVAL)
         {
             warn!(
                 runtime,
@@ -312,7 +314,7 @@ impl DeadLetterWriter {
         let log = &self.frontend.share.dead_letters.blocked_log;
         // Health refers to the log for the groups, so only repetitions are suppressed.
         let is_new = self.cached.dead_letter_problem.lock().is_none();
-        let suppressed = log.try_log(runtime.mono(), LOG_INTERVAL);
+        let suppressed = log.try_log(runtime.mono(), LogLimiter::CONNECTION_INTERVAL);
         if let Some(suppressed) = suppressed.or(is_new.then_some(0)) {
             let state = self.frontend.broker.metadata().state();
             let author = state.dead_letter_author(&self.cached.group);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
+use highwater_broker::coordinator::CALL_TIMEOUT;
 use highwater_metadata::settings::ShareOffsetReset;
 use highwater_partition::{DelayedFetch, Isolation, OffsetError, Partition};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{Backoff, Charge, Runtime, warn};
+use highwater_runtime::{Backoff, Charge, LogLimiter, Runtime, warn};
 use highwater_types::{
     Knob, Offset, Principal, ShareLoadId, ShareState, ShareStateRequest, ShareStateResponse, plant,
 };
@@ -21,15 +22,12 @@ use crate::KafkaFrontend;
 use crate::client::truncated;
 use crate::peer::AccessShareState;
 
-/// How long one call may take. The coordinator gives up on a write after five seconds.
-const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a call is retried: longer than a coordinator failover, and shorter than the default
 /// request timeout of clients.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An unused share partition is unloaded after this time.
 const IDLE_TIMEOUT: Knob<Duration> = Knob::new("share.partition.idle.ms", Duration::from_secs(60));
-pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const DELIVERY_LIMIT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const LOGGED_GROUP_BYTES_MAX: usize = 256;
 
@@ -317,7 +315,7 @@ impl Persister {
                 .frontend
                 .share
                 .failure_log
-                .try_log(runtime.mono(), LOG_INTERVAL)
+                .try_log(runtime.mono(), LogLimiter::CONNECTION_INTERVAL)
         {
             let (group, name) = (
                 truncated(&self.cached.group, LOGGED_GROUP_BYTES_MAX),

@@ -12,10 +12,9 @@ mod verification;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
-use std::time::Duration;
 
 use highwater_broker::access::Router;
-use highwater_broker::coordinator::{CoordinatorError, Service};
+use highwater_broker::coordinator::{CALL_TIMEOUT, CoordinatorError, Service};
 use highwater_broker::{Broker, Evictor, IdleEntry};
 use highwater_coordinator::transactions::{
     Config, Event, Outcomes, Replay, Tables, TransactionCoordinator, WriteMarker, id_bytes,
@@ -37,9 +36,6 @@ pub(crate) use verification::{Unverified, VerifyError, verify};
 
 use crate::KafkaFrontend;
 use crate::error_code::{ResponseError, WireCode};
-
-/// How long a call may take. The receiver gives up on a write after five seconds.
-const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Limit on this broker's calls in flight. They share their connections with heartbeats, which must
 /// not find the call limit of a connection reached.

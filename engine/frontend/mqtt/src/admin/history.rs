@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use highwater_broker::access::{BROWSER_CLIENT_ID, BrowseError, ReadFailure, Records, Router};
 use highwater_metadata::acl::Identity;
+use highwater_runtime::interval;
 use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
@@ -183,7 +184,7 @@ impl Search<'_> {
                         count += self.collect(&records, from..end, &mut newest);
                         from = records.end();
                     }
-                    Ok(_) => runtime.sleep(topics::RETRY_BACKOFF).await,
+                    Ok(_) => runtime.sleep(interval::RETRY).await,
                     Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                         (from, log_start) = (start, start)
                     }

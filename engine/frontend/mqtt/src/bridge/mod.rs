@@ -15,17 +15,14 @@ mod runner;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
+use highwater_runtime::interval;
 use highwater_runtime::task::timeout;
 
 use self::runner::BridgeRunner;
 use crate::context::bridges::BridgeStatus;
 use crate::context::dialer::BridgeDialer;
 use crate::frontend::{Hub, MqttFrontend};
-
-/// How often a broker with bridges checks which of them it must run.
-const TICK: Duration = Duration::from_millis(250);
 
 impl MqttFrontend {
     /// Sets how bridges connect. Call it before the first [`Hub`] is created.
@@ -67,7 +64,7 @@ pub(crate) async fn supervise(hub: Rc<Hub>) {
         if settings.mqtt_bridges.is_empty() {
             changes.notified().await;
         } else {
-            timeout(hub.runtime(), TICK, changes.notified()).await;
+            timeout(hub.runtime(), interval::TICK, changes.notified()).await;
         }
     }
 }

@@ -11,6 +11,7 @@ use highwater_protocol_mqtt::{
     Packet, Properties, QoS, RetainHandling, Subscribe, SubscribeFilters, SubscriptionOptions,
     Version,
 };
+use highwater_runtime::interval;
 use highwater_types::plant;
 
 use super::handshake::subscription_options;
@@ -18,7 +19,7 @@ use crate::connection::Connection;
 use crate::delivery::queue::RetainedScan;
 use crate::frontend::Hub;
 use crate::mapping::offsets::StartOffsets;
-use crate::mapping::topics::{self, RETRY_BACKOFF};
+use crate::mapping::topics;
 use crate::session::Subscription;
 use crate::session::resync::{Phase, Resync};
 
@@ -141,7 +142,7 @@ impl ResyncTask<'_> {
 
     async fn until(&self, condition: impl Fn() -> bool) {
         while !condition() {
-            self.hub.runtime().sleep(RETRY_BACKOFF).await;
+            self.hub.runtime().sleep(interval::RETRY).await;
         }
     }
 

@@ -16,10 +16,9 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::bridges::BridgeDefinition;
 use highwater_protocol_mqtt::{Connect, ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
-use highwater_runtime::{Backoff, LogLimiter, info, warn};
+use highwater_runtime::{Backoff, LogLimiter, info, interval, warn};
 use highwater_types::{SessionKey, plant};
 
-use super::TICK;
 use super::handshake::{self, BridgeFailure, Link, SESSION_EXPIRY_S};
 use super::notification::Notification;
 use super::resync::ResyncTask;
@@ -328,7 +327,7 @@ impl BridgeRunner {
     /// Completes when the bridge must stop here, or `holds` returns `false`.
     async fn while_running(&self, mut holds: impl FnMut() -> bool) {
         while self.must_run() && holds() {
-            self.hub.runtime().sleep(TICK).await;
+            self.hub.runtime().sleep(interval::TICK).await;
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_broker::{StateQuota, WritePriority};
 use highwater_protocol_mqtt::{ReasonCode, topic};
+use highwater_runtime::interval;
 use highwater_runtime::task::{Either, select_biased, yield_now};
 
 use super::{Connection, presence, until};
@@ -16,7 +17,6 @@ use crate::delivery::trie::Matches;
 use crate::filter::{is_presence, topic_filter};
 use crate::mapping::Message;
 use crate::mapping::source::RecordMapper;
-use crate::mapping::topics::RETRY_BACKOFF;
 use crate::retained;
 use crate::session::{Reference, Rejection};
 
@@ -132,7 +132,7 @@ async fn read_retained(connection: &Connection, scan: &RetainedScan) -> Result<P
             deadline = Duration::MAX;
             continue;
         }
-        runtime.sleep(RETRY_BACKOFF).await;
+        runtime.sleep(interval::RETRY).await;
     }
     let why = if lists_clients {
         "the online clients cannot be listed, because a partition of __mqtt_sessions is unavailable"
@@ -156,7 +156,7 @@ async fn load_references(connection: &Connection, may_read_tier: bool) -> Result
         .read(&hub.router, wanted, may_read_tier)
         .await?;
     if frames.len() == 0 {
-        hub.runtime().sleep(RETRY_BACKOFF).await;
+        hub.runtime().sleep(interval::RETRY).await;
         return Ok(());
     }
     let mut queue = subscriber.queue.borrow_mut();

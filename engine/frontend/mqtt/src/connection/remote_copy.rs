@@ -5,6 +5,7 @@ use std::rc::Rc;
 use highwater_broker::access::ReadFailure;
 use highwater_protocol_mqtt::{QoS, ReasonCode, topic};
 use highwater_record::FrameView;
+use highwater_runtime::interval;
 use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, Position, TopicIdPartition};
 
@@ -13,7 +14,6 @@ use crate::delivery::filtered;
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::routes::Routes;
 use crate::mapping::source::RecordMapper;
-use crate::mapping::topics::RETRY_BACKOFF;
 use crate::mapping::{Message, OwnedPublish};
 use crate::retained;
 use crate::session::Rejection;
@@ -119,7 +119,7 @@ async fn search_log(
         match filtered::read(router, partition, from..end, &filters).await {
             // A follower may not know yet that these records are committed.
             Ok(records) if records.end() <= from => {
-                connection.hub.runtime().sleep(RETRY_BACKOFF).await
+                connection.hub.runtime().sleep(interval::RETRY).await
             }
             Ok(records) => {
                 let mut mapper = RecordMapper::new(router.broker(), partition);

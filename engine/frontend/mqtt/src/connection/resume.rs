@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::access::ReadFailure;
 use highwater_protocol_mqtt::ReasonCode;
+use highwater_runtime::interval;
 use highwater_types::{Offset, Principal, TopicIdPartition, plant};
 
 use super::{Connection, presence, replay};
@@ -15,7 +16,6 @@ use crate::delivery::subscription_memory::Usage;
 use crate::filter::{filter_cost, is_presence, is_replay};
 use crate::frontend::Hub;
 use crate::mapping::offsets::StartOffsets;
-use crate::mapping::topics::RETRY_BACKOFF;
 use crate::session::Subscription;
 use crate::store::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 
@@ -129,7 +129,7 @@ async fn end_before(
             Err(ReadFailure::OutOfRange { end, .. }) => return Ok((end < position).then_some(end)),
             Err(ReadFailure::Unavailable) => {
                 hub.runtime().mark("mqtt.log-end-unconfirmed");
-                hub.runtime().sleep(RETRY_BACKOFF).await;
+                hub.runtime().sleep(interval::RETRY).await;
             }
         }
     }

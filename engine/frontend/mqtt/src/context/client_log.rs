@@ -3,14 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::{Lock, LogLimiter, Runtime, info, warn};
-
-/// Minimum interval between events of one cause: anyone who can reach the port may reconnect
-/// continuously.
-const PAUSE: Duration = Duration::from_secs(10);
 
 /// The number of rate limits among which the clients are divided for an ordinary end of a connection.
 const CLIENT_GROUPS: u32 = 61;
@@ -104,7 +99,7 @@ impl ClientLog {
         limiters
             .entry(cause)
             .or_default()
-            .try_log(self.runtime.mono(), PAUSE)
+            .try_log(self.runtime.mono(), LogLimiter::CONNECTION_INTERVAL)
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::access::{ReadFailure, Records, Router, read_by_key};
+use highwater_broker::access::{RESPONSE_TIMEOUT, ReadFailure, Records, Router, read_by_key};
 use highwater_broker::{Broker, KeyFilter};
 use highwater_metadata::mapping::TopicHistory;
 use highwater_record::crc;
@@ -16,9 +16,6 @@ use crate::mapping::key_patterns::KeyPatterns;
 use crate::mapping::source;
 use crate::mapping::topics::{self, MESSAGES_TOPIC};
 use crate::peer::{FilteredRead, FilteredRecords};
-
-/// How long the leader may take to respond.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads the start of `offsets`, which are committed. The result has at least the records below its
 /// end that match one of `filters`. It may end after `offsets`.

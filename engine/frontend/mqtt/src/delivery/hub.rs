@@ -12,8 +12,8 @@ use highwater_metadata::MetadataState;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::mapping::{EndOffsets, TopicHistory};
 use highwater_protocol_mqtt::ReasonCode;
-use highwater_runtime::Runtime;
 use highwater_runtime::task::{Permit, Semaphore};
+use highwater_runtime::{Runtime, interval};
 use highwater_types::{Offset, TopicIdPartition};
 
 use super::catch_up::BlockCache;
@@ -29,11 +29,8 @@ use crate::context::counters::CoreCounters;
 use crate::filter::{filter_cost, topic_filter};
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::rules;
-use crate::mapping::topics::{self, MESSAGES_TOPIC, RETRY_BACKOFF};
+use crate::mapping::topics::{self, MESSAGES_TOPIC};
 use crate::session::{Session, Subscription};
-
-/// How often a hub with sessions looks for new partitions and at its memory.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How many sessions may read at once from each of the log, the object store and the retained messages.
 const CONCURRENT_READS_MAX: usize = 8;
@@ -204,7 +201,7 @@ impl DeliveryHub {
             drop(permit);
             let _turn = self.memory_polls.acquire_for(principal).await;
             if !self.memory.may_read(subscriber) {
-                self.runtime().sleep(RETRY_BACKOFF).await;
+                self.runtime().sleep(interval::RETRY).await;
             }
         }
     }
@@ -257,7 +254,7 @@ impl DeliveryHub {
                     return Some(ends.into_iter().chain(more).collect());
                 }
             }
-            runtime.sleep(RETRY_BACKOFF).await;
+            runtime.sleep(interval::RETRY).await;
         }
         None
     }
@@ -296,7 +293,7 @@ impl DeliveryHub {
     async fn run_checks(self: Rc<Self>) {
         let mut idle_positions = IdlePositions::default();
         loop {
-            self.mailbox.serve_for(&self, CHECK_INTERVAL).await;
+            self.mailbox.serve_for(&self, interval::TICK).await;
             idle_positions.advance(&self);
             presence::refresh(&self);
             let partitions = if self.trie.borrow().is_empty() {

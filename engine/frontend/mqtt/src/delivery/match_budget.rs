@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use highwater_runtime::interval;
 use highwater_types::{LimitExceeded, Principal, Resource};
 
 use super::tailer::READ_BYTES;
@@ -28,8 +29,6 @@ const BEHIND_TURNS_MAX: u32 = 16;
 const BEHIND_TURNS_ALONE_MAX: u32 = 256;
 /// What an overloaded reader reads in one turn. It must exceed what publishers append meanwhile.
 const OVERLOADED_TURN_BYTES: usize = 4 << 20;
-/// How long a read at the end of the log waits for records.
-const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// The work of one reader. A turn is what it does between two yields.
 #[derive(Default)]
@@ -79,7 +78,7 @@ impl MatchBudget {
     /// shows that the reader keeps up.
     pub(crate) fn read_wait(&self) -> Duration {
         if self.behind_turns < BEHIND_TURNS_MAX / 2 {
-            READ_WAIT
+            interval::SLOW_TICK
         } else {
             Duration::ZERO
         }
@@ -214,7 +213,7 @@ mod tests {
                 (budget.excluded().is_some(), budget.read_wait())
             });
             assert_eq!(states[..3], [(true, Duration::ZERO); 3]);
-            assert_eq!(states[3], (false, READ_WAIT));
+            assert_eq!(states[3], (false, interval::SLOW_TICK));
         }
     }
 

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::topic;
 use highwater_protocol_peer::{SeekQuery, SeekTarget};
+use highwater_runtime::interval;
 use highwater_types::Offset;
 use highwater_types::plant;
 
 use super::{DeliveryHub, Subscriber};
 use crate::filter::{is_replay, topic_filter};
 use crate::mapping::offsets::StartOffsets;
-use crate::mapping::topics::{self, RETRY_BACKOFF};
+use crate::mapping::topics;
 use crate::session::Subscription;
 
 /// How long a leader may take to look up a time.
@@ -97,7 +98,7 @@ pub(crate) async fn seek(
                 found.set(partition, result.offset);
                 break;
             }
-            hub.runtime().sleep(RETRY_BACKOFF).await;
+            hub.runtime().sleep(interval::RETRY).await;
         }
     }
     found

@@ -13,7 +13,7 @@ use highwater_metadata::mapping::TopicHistory;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::FrameView;
 use highwater_runtime::task::yield_now;
-use highwater_runtime::warn;
+use highwater_runtime::{interval, warn};
 use highwater_types::{Knob, Offset, TopicIdPartition, plant};
 
 use super::dispatch::{Reader, dispatch};
@@ -23,7 +23,6 @@ use super::trie::{Owner, Scope};
 use super::{DeliveryHub, presence};
 use crate::context::{MqttContext, stats};
 use crate::mapping::source::{self, RecordMapper};
-use crate::mapping::topics::RETRY_BACKOFF;
 
 /// The size of one read from the log.
 pub(crate) const READ_BYTES: Knob<u32> = Knob::new("mqtt.read.bytes", 128 << 10);
@@ -130,7 +129,7 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
         let from = position.get();
         while is_at_boundary && limit() <= from && Rc::strong_count(&position) > 1 {
             runtime.mark("mqtt.tailer-at-boundary");
-            runtime.sleep(RETRY_BACKOFF).await;
+            runtime.sleep(interval::RETRY).await;
         }
         let wait = budget.read_wait();
         let read = source::follow(&hub.router, partition, from, READ_BYTES.get(), wait).await;
@@ -175,7 +174,7 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
                 hub.blocks.clear();
                 hub.close_subscribers(ReasonCode::UNSPECIFIED_ERROR);
             }
-            Err(ReadFailure::Unavailable) => runtime.sleep(RETRY_BACKOFF).await,
+            Err(ReadFailure::Unavailable) => runtime.sleep(interval::RETRY).await,
         }
         // The subscribers write before the next read.
         yield_now().await;

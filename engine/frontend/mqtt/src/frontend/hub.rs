@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use highwater_broker::access::{Receipt, Router};
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
-use highwater_runtime::Runtime;
+use highwater_runtime::{Runtime, interval};
 use highwater_types::SessionKey;
 
 use super::MqttFrontend;
@@ -111,7 +111,7 @@ impl Hub {
                 true
             }
             Blocked::NoMemory => {
-                self.runtime().sleep(topics::RETRY_BACKOFF).await;
+                self.runtime().sleep(interval::RETRY).await;
                 true
             }
             Blocked::NoTopic(name) => {

@@ -13,6 +13,7 @@ use highwater_broker::access::{Router, message_topics};
 use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{EndOffsets, Mapping, RULES_SETTING};
 use highwater_protocol_admin::MappingStatus;
+use highwater_runtime::interval;
 use highwater_runtime::task::timeout;
 use highwater_types::{Offset, RoutingEpoch, TopicIdPartition};
 
@@ -21,9 +22,6 @@ use crate::peer::FencedEnd;
 
 /// How long a change of the rules waits for the partitions' leaders.
 const END_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The pause while the rules are not active in every partition.
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The pause after the topic of a rule could not be created.
 const CREATE_BACKOFF: Duration = Duration::from_secs(5);
@@ -53,7 +51,7 @@ pub(crate) async fn keep_active(ctx: Arc<MqttContext>, router: Rc<Router>) {
         if is_active && missing_topics(broker).is_empty() {
             changed.await;
         } else {
-            timeout(broker.runtime(), RETRY_INTERVAL, changed).await;
+            timeout(broker.runtime(), interval::TICK, changed).await;
         }
     }
 }

@@ -10,12 +10,10 @@ use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rules, TopicHistory};
 use highwater_protocol_mqtt::topic;
 use highwater_record::{Flags, FrameView};
+use highwater_runtime::interval;
 use highwater_types::{Offset, TopicIdPartition};
 
 use crate::mapping::{Message, as_topic_name, unmappable};
-
-/// How often a reader checks whether a topic that is no longer exposed is exposed again.
-const UNMAPPED_PAUSE: Duration = Duration::from_millis(250);
 
 /// Maps the records of one partition to messages. Create it after the read, so that it has the
 /// newest rules.
@@ -177,7 +175,7 @@ pub(crate) async fn follow(
         .next_mapped(from)
         .is_none()
     {
-        broker.runtime().sleep(UNMAPPED_PAUSE).await;
+        broker.runtime().sleep(interval::TICK).await;
         return Err(ReadFailure::Unavailable);
     }
     read(router, partition, from, bytes_max, wait).await

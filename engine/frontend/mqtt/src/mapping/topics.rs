@@ -7,6 +7,7 @@ use highwater_broker::Broker;
 use highwater_broker::access::{self, message_topics};
 use highwater_metadata::mapping::TopicHistory;
 use highwater_metadata::state::{NewTopic, RETAINED_TOPIC, SESSIONS_TOPIC};
+use highwater_runtime::interval;
 use highwater_runtime::task::{Semaphore, timeout};
 use highwater_types::{Offset, TopicIdPartition};
 
@@ -14,8 +15,6 @@ use super::routes::partitions_of;
 use crate::filter::topic_filter;
 
 pub use highwater_metadata::mapping::MESSAGES_TOPIC;
-/// The pause before an operation on a partition or the controller is retried.
-pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// How long a client waits for the topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,9 +103,9 @@ async fn create_until(
                 let is_created =
                     broker.catalog().named(name).is_some() && retained_partition(broker).is_some();
                 let backoff = if is_created {
-                    RETRY_BACKOFF
+                    interval::RETRY
                 } else {
-                    10 * RETRY_BACKOFF
+                    10 * interval::RETRY
                 };
                 broker.runtime().sleep(backoff).await;
             }

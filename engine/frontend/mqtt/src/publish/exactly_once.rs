@@ -10,13 +10,12 @@ use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Charge, Lock};
+use highwater_runtime::{Charge, Lock, interval};
 use highwater_types::{Growth, Knob, OwnerTag, Principal, RoutingEpoch, TopicIdPartition};
 
 use super::{Blocked, Publisher, RecordEncoder};
 use crate::context::MqttContext;
 use crate::mapping::routes::await_epoch_after;
-use crate::mapping::topics::RETRY_BACKOFF;
 use crate::mapping::{OwnedPublish, checksum};
 use crate::session::Rejection;
 use crate::session::idle_producers::IdleProducers;
@@ -303,6 +302,6 @@ async fn back_off(owner: &impl RoundOwner, partition: TopicIdPartition) -> Resul
             "the topic of its publishes was deleted",
         ));
     }
-    broker.runtime().sleep(RETRY_BACKOFF).await;
+    broker.runtime().sleep(interval::RETRY).await;
     Ok(())
 }

@@ -12,10 +12,11 @@ use highwater_broker::access::Router;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::Publish;
 use highwater_record::HeadersBuilder;
+use highwater_runtime::interval;
 use highwater_runtime::task::Semaphore;
 
 use super::usage::{RetainedLimits, cost, cost_of};
-use crate::mapping::topics::{self, RETRY_BACKOFF};
+use crate::mapping::topics;
 use crate::mapping::{self, Message, rules};
 use crate::peer::{AdmitRetained, RetainedRoom};
 
@@ -116,7 +117,7 @@ impl RetainedAdmission {
             if runtime.mono() >= deadline {
                 return None;
             }
-            runtime.sleep(RETRY_BACKOFF).await;
+            runtime.sleep(interval::RETRY).await;
         }
     }
 

@@ -16,7 +16,7 @@ use highwater_broker::access::{LiveOffsets, ReadFailure, Records, Router, read_l
 use highwater_partition::{Ack, CleaningPause, Partition};
 use highwater_record::StagedBatch;
 use highwater_runtime::task::{Permit, Semaphore, oneshot, yield_now};
-use highwater_runtime::{Lock, Runtime, WriteClass, warn};
+use highwater_runtime::{Lock, Runtime, WriteClass, interval, warn};
 use highwater_types::{Knob, LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 
 use self::read_sizes::ReadSizes;
@@ -27,21 +27,15 @@ use super::select::select;
 use super::skip::{SkipRequests, report_blocked};
 use super::usage::{Holding, RetainedLimits, RetainedUsage};
 use crate::context::MqttContext;
-use crate::mapping::topics::{self, RETRY_BACKOFF};
+use crate::mapping::topics;
 use crate::mapping::{Message, source};
 
 /// The size of one read from either log, unless [`ReadSizes`] raises it.
 const READ_BYTES: Knob<u32> = Knob::new("mqtt.retained.read.bytes", 512 << 10);
 
-/// How long one read waits for records.
-const READ_WAIT: Duration = Duration::from_secs(1);
-
 /// A checkpoint is written after this many bytes without a retained record. It bounds what the next
 /// leader reads again.
 const CHECKPOINT_BYTES: Knob<usize> = Knob::new("mqtt.retained.checkpoint.bytes", 64 << 20);
-
-/// How often expired messages are deleted.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A copy that keeps failing is logged at this interval.
 const BLOCKED_LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -165,7 +159,7 @@ impl RetainedCopier {
             if !self.is_current() {
                 return;
             }
-            runtime.sleep(RETRY_BACKOFF).await;
+            runtime.sleep(interval::RETRY).await;
         }
         let mut from = self.state.lock().index.checkpoint(source);
         if from > Offset::ZERO {
@@ -231,12 +225,12 @@ impl RetainedCopier {
         let (runtime, mut round, mut is_truncated) = (self.runtime(), None, false);
         if self.limit(source) <= from {
             runtime.mark("mqtt.retained-at-boundary");
-            runtime.sleep(RETRY_BACKOFF).await;
+            runtime.sleep(interval::RETRY).await;
             return Some(from);
         }
         let memory_len = self.broker.settings().memory.budget.limit / 160;
         let bytes_max = self.state.lock().read_sizes.next(source, memory_len);
-        let end = match source::read(router, source, from, bytes_max, READ_WAIT).await {
+        let end = match source::read(router, source, from, bytes_max, interval::SLOW_TICK).await {
             Ok(records) => {
                 self.record_read(source, records.stored_len());
                 *unchecked_bytes += records.stored_len();
@@ -251,7 +245,7 @@ impl RetainedCopier {
                 end
             }
             Err(ReadFailure::Unavailable) => {
-                runtime.sleep(RETRY_BACKOFF).await;
+                runtime.sleep(interval::RETRY).await;
                 return None;
             }
         };
@@ -278,7 +272,7 @@ impl RetainedCopier {
             let round = round.unwrap_or_default();
             let batches = round.finish(copied, is_truncated, runtime.wall_ms());
             if self.commit(batches).await.is_none() {
-                runtime.sleep(10 * RETRY_BACKOFF).await;
+                runtime.sleep(10 * interval::RETRY).await;
                 return None;
             }
             runtime.mark("mqtt.retained-copied");
@@ -300,7 +294,7 @@ impl RetainedCopier {
     pub(super) async fn delete_expired(self: Arc<Self>) {
         while self.is_current() {
             if self.delete_due().await.is_none() {
-                self.runtime().sleep(EXPIRY_INTERVAL).await;
+                self.runtime().sleep(interval::SLOW_TICK).await;
             }
         }
     }
@@ -359,7 +353,13 @@ impl RetainedCopier {
     /// Finds the live messages once. Returns `None` if the records below `end` are not committed.
     async fn scan(&self, end: Offset) -> Option<()> {
         if self.replica.offsets().high_watermark < end {
-            let records = read_local(&self.broker, &self.replica, Offset(end.0 - 1), 1, READ_WAIT);
+            let records = read_local(
+                &self.broker,
+                &self.replica,
+                Offset(end.0 - 1),
+                1,
+                interval::SLOW_TICK,
+            );
             records.await.filter(|records| records.end() >= end)?;
         }
         let _turn = self.scanning.acquire().await;
@@ -408,7 +408,7 @@ impl RetainedCopier {
                 &self.replica,
                 from,
                 READ_BYTES.get(),
-                READ_WAIT,
+                interval::SLOW_TICK,
             )
             .await;
             let records = records.filter(|records| records.end() > from)?;

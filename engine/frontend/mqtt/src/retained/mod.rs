@@ -19,14 +19,13 @@ mod usage;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_broker::Broker;
 use highwater_broker::access::{self, Router};
 use highwater_metadata::mapping::TopicHistory;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_record::FrameView;
-use highwater_runtime::Lock;
+use highwater_runtime::{Lock, interval};
 use highwater_types::{Offset, Position, TopicId, TopicIdPartition};
 
 use crate::context::{MqttContext, stats};
@@ -42,12 +41,6 @@ use admission::RetainedAdmission;
 use copier::RetainedCopier;
 
 pub(crate) use skip::request_skip;
-
-/// How long the leader of `__mqtt_retained` may take to respond.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The pause after `__mqtt_retained` could not be created for an existing mapped topic.
-const CREATE_BACKOFF: Duration = Duration::from_secs(2);
 
 /// A broker's part in keeping retained messages.
 pub(crate) struct RetainedStore {
@@ -108,12 +101,15 @@ impl RetainedStore {
             // Kafka producers can set retained messages before the first CONNECT.
             access::create_topics(broker, &[topics::new_retained_topic(broker)]).await;
             if topics::retained_partition(broker).is_none() {
-                broker.runtime().sleep(CREATE_BACKOFF).await;
+                broker.runtime().sleep(interval::BLOCKED_RETRY).await;
             }
             return;
         };
         let call = CopiedOffsets(behind.into_iter().collect());
-        if let Ok(offsets) = router.call_leader(partition, call, RESPONSE_TIMEOUT).await {
+        if let Ok(offsets) = router
+            .call_leader(partition, call, access::RESPONSE_TIMEOUT)
+            .await
+        {
             let (catalog, mut limits) = (broker.catalog(), self.retention_limits.lock());
             let existing = limits
                 .iter()
@@ -211,7 +207,7 @@ pub(crate) async fn query(
     let partition = topics::retained_partition(broker)?;
     let reply = hub
         .router
-        .call_leader(partition, call, RESPONSE_TIMEOUT)
+        .call_leader(partition, call, access::RESPONSE_TIMEOUT)
         .await;
     reply.ok()
 }

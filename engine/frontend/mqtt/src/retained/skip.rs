@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_broker::access::Router;
+use highwater_broker::access::{RESPONSE_TIMEOUT, Router};
 use highwater_protocol_admin::SkipRetained;
 use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::task::{oneshot, timeout};
 use highwater_runtime::{Lock, Runtime, warn};
 use highwater_types::{Offset, TopicIdPartition};
 
-use super::{RESPONSE_TIMEOUT, sources};
+use super::sources;
 use crate::mapping::topics;
 use crate::peer::SkipCopy;
 

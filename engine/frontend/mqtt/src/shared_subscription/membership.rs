@@ -9,6 +9,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use highwater_protocol_mqtt::{QoS, ReasonCode, SubscriptionOptions};
+use highwater_runtime::interval;
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_types::Principal;
 use highwater_types::plant;
@@ -16,7 +17,6 @@ use highwater_types::plant;
 use super::watcher::{Watcher, Watchers};
 use crate::delivery::{DeliveryHub, Subscriber};
 use crate::mapping::offsets::StartOffsets;
-use crate::mapping::topics::RETRY_BACKOFF;
 use crate::peer::{
     Assignment, MemberHeartbeat, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
     SharedSubscriptionRequest, SharedSubscriptionResponse,
@@ -28,9 +28,6 @@ const REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// How long the dispatcher may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// The pause before a member that is rejected joins again.
-const REJOIN_BACKOFF: Duration = Duration::from_secs(1);
 
 /// One shared subscription of a session, during one connection.
 pub(crate) struct Membership {
@@ -252,7 +249,7 @@ impl Membership {
             }
             match self.join(hub, ends).await {
                 Ok(()) => break,
-                Err(JoinError::QuotaExceeded) => runtime.sleep(REJOIN_BACKOFF).await,
+                Err(JoinError::QuotaExceeded) => runtime.sleep(interval::BLOCKED_RETRY).await,
                 Err(JoinError::Fenced) => return,
             }
         }
@@ -267,7 +264,7 @@ impl Membership {
                         self.denied.borrow_mut().retain(|it| !denied.contains(it))
                     }
                     SharedSubscriptionResponse::QuotaExceeded => {
-                        runtime.sleep(REJOIN_BACKOFF).await
+                        runtime.sleep(interval::BLOCKED_RETRY).await
                     }
                     SharedSubscriptionResponse::Fenced => return,
                 }
@@ -286,9 +283,9 @@ impl Membership {
                 }
                 Some(SharedSubscriptionResponse::Fenced) => return,
                 Some(SharedSubscriptionResponse::QuotaExceeded) => {
-                    runtime.sleep(REJOIN_BACKOFF).await
+                    runtime.sleep(interval::BLOCKED_RETRY).await
                 }
-                None => runtime.sleep(RETRY_BACKOFF).await,
+                None => runtime.sleep(interval::RETRY).await,
             }
         }
     }
@@ -373,7 +370,7 @@ impl Membership {
             {
                 return reply;
             }
-            hub.runtime().sleep(RETRY_BACKOFF).await;
+            hub.runtime().sleep(interval::RETRY).await;
         }
         SharedSubscriptionResponse::Fenced
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Records, Router};
+use highwater_runtime::interval;
 use highwater_runtime::task::{Permit, Semaphore, oneshot, select_biased, yield_now};
 use highwater_types::{Offset, TopicIdPartition, plant};
 
@@ -24,7 +25,7 @@ use crate::delivery::trie::{Matches, Scope, SubscriptionTrie};
 use crate::filter::topic_filter;
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::source::{self, RecordMapper};
-use crate::mapping::topics::{self, RETRY_BACKOFF};
+use crate::mapping::topics;
 
 /// Copying or hashing this much of a topic name counts as one more step.
 const STEP_NAME_BYTES: usize = 64;
@@ -223,7 +224,7 @@ impl Readers {
         let mut from = loop {
             match router.committed_end(partition).await {
                 Some(end) => break end,
-                None => runtime.sleep(RETRY_BACKOFF).await,
+                None => runtime.sleep(interval::RETRY).await,
             }
         };
         self.update_groups(|group| group.backlog.has_new_lag = true);
@@ -258,7 +259,7 @@ impl Readers {
                     self.update_groups(|group| group.truncate_to(partition, end));
                     from = end;
                 }
-                Err(ReadFailure::Unavailable) => runtime.sleep(RETRY_BACKOFF).await,
+                Err(ReadFailure::Unavailable) => runtime.sleep(interval::RETRY).await,
             }
         }
     }

@@ -9,12 +9,12 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_runtime::interval;
 use highwater_runtime::task::Semaphore;
 use highwater_types::{SessionKey, TopicIdPartition};
 
 use super::Membership;
 use crate::delivery::DeliveryHub;
-use crate::mapping::topics::RETRY_BACKOFF;
 use crate::peer::WatchMembers;
 use crate::store::SessionStore;
 
@@ -132,7 +132,7 @@ impl Watcher {
                     .for_each(|it| it.notify());
             } else {
                 heartbeat_at = Duration::ZERO;
-                runtime.sleep(RETRY_BACKOFF).await;
+                runtime.sleep(interval::RETRY).await;
             }
         }
     }

@@ -7,6 +7,7 @@ use highwater_broker::access::{ReadFailure, Router};
 use highwater_metadata::mapping::TopicHistory;
 use highwater_protocol_admin::SessionDescription;
 use highwater_protocol_mqtt::QoS;
+use highwater_runtime::interval;
 use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, SessionInfo, SessionKey, TopicIdPartition};
 
@@ -110,7 +111,7 @@ async fn count(
         }
         match filtered::read(router, partition, from..end, &filters).await {
             // A follower may not know yet that these records are committed.
-            Ok(records) if records.end() <= from => runtime.sleep(topics::RETRY_BACKOFF).await,
+            Ok(records) if records.end() <= from => runtime.sleep(interval::RETRY).await,
             Ok(records) => {
                 let mut mapper = RecordMapper::new(router.broker(), partition);
                 let mut matches = Matches::default();

@@ -1,10 +1,10 @@
 //! A connection's requests to the coordinator of its session, on whichever broker that is.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::access::Router;
+use highwater_broker::coordinator::CALL_TIMEOUT;
 use highwater_runtime::Backoff;
 use highwater_sasl::CredentialTag;
 use highwater_types::{
@@ -15,9 +15,6 @@ use highwater_types::{
 use super::SessionStore;
 use crate::context::authorization::session_key;
 use crate::peer::SessionOperation;
-
-/// How long the coordinator may take to respond. It gives up on a write after five seconds.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The owner's side of a session. Its methods retry until the broker stops, and are cancel safe.
 pub(crate) struct SessionHandle {
@@ -278,6 +275,6 @@ pub(super) async fn send(
 ) -> SessionResponse {
     let key = key.clone();
     let call = SessionOperation { key, request };
-    let response = Box::pin(router.call_leader(partition, call, RESPONSE_TIMEOUT)).await;
+    let response = Box::pin(router.call_leader(partition, call, CALL_TIMEOUT)).await;
     response.unwrap_or(SessionResponse::Unavailable)
 }

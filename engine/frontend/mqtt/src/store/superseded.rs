@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_record::FrameView;
+use highwater_runtime::interval;
 use highwater_runtime::task::{LocalBoxFuture, join_all, timeout};
 use highwater_types::{Position, SessionKey, TopicIdPartition, plant};
 
@@ -36,7 +37,7 @@ pub(super) async fn find(
     let search = async {
         for chunk in candidates.chunks(LOOKUPS_MAX) {
             while await_copy(router, source, chunk[0].name).await.is_none() {
-                runtime.sleep(topics::RETRY_BACKOFF).await;
+                runtime.sleep(interval::RETRY).await;
             }
             let lookups = chunk
                 .iter()

@@ -5,22 +5,15 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::time::Duration;
 
-use highwater_broker::access::Router;
+use highwater_broker::access::{RESPONSE_TIMEOUT, Router};
 use highwater_protocol_peer::Request;
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Lock, Runtime};
+use highwater_runtime::{Lock, Runtime, interval};
 use highwater_types::BrokerId;
 
 use super::registry::{ClientRegistry, Registration};
 use crate::peer::{ClaimOutcome, ClientIdClaim, Takeover};
-
-/// How long an unfenced broker may take to commit the old connection's publishes and will.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How often a connection that waits for a broker checks whether that broker was fenced.
-const FENCED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of missed claims in one call.
 const CLAIMS_PER_CALL: usize = 1_000;
@@ -145,7 +138,7 @@ fn send<'a, R: Request>(
     async move {
         let (mut response, runtime) = (pin!(response?), router.broker().runtime());
         while is_live(router, broker) {
-            match timeout(runtime, FENCED_CHECK_INTERVAL, &mut response).await {
+            match timeout(runtime, interval::POLL, &mut response).await {
                 Some(Ok(Ok(response))) => return Some(response),
                 Some(_) => break,
                 None => {}

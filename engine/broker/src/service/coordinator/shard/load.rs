@@ -8,19 +8,13 @@ use highwater_coordinator::machine::{Loader, Machine, Record, RecordError};
 use highwater_log::ReadError;
 use highwater_partition::{Isolation, OffsetError, ReadBudget, Readable, Status};
 use highwater_record::{BatchKind, Corrupt, CrcSeed, StoredBatch, TransactionOutcome};
-use highwater_runtime::LogLimiter;
+use highwater_runtime::{LogLimiter, interval};
 use highwater_types::{Knob, Offset, Position};
 
 use super::{LoaderOf, Phase, Service, Shard};
 use crate::service::access::LiveOffsets;
 
 const READ_BYTES: Knob<usize> = Knob::new("coordinator.load.bytes", 1 << 20);
-
-/// Retry interval while the partition is recovering.
-const RETRY_BACKOFF: Duration = Duration::from_millis(250);
-
-/// Retry interval while a corrupt segment is being repaired.
-const REPAIR_BACKOFF: Duration = Duration::from_secs(1);
 
 /// An error that ends one attempt to replay the partition.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +45,7 @@ impl<S: Service> Shard<S> {
                 let error = match shard.replay(&retry_log).await {
                     Ok(Some(loader)) => return shard.activate(loader),
                     Ok(None) => {
-                        shard.runtime.sleep(RETRY_BACKOFF).await;
+                        shard.runtime.sleep(interval::DISK_RETRY).await;
                         continue;
                     }
                     Err(error) => error,
@@ -65,7 +59,7 @@ impl<S: Service> Shard<S> {
                         "restarting the load of the coordinator: {error}"
                     ));
                 }
-                shard.runtime.sleep(REPAIR_BACKOFF).await;
+                shard.runtime.sleep(interval::BLOCKED_RETRY).await;
             }
         });
     }
@@ -111,7 +105,7 @@ impl<S: Service> Shard<S> {
             // Recovered records are committed only after an fsync.
             partition.sync_now().await;
             if !is_committed() {
-                self.runtime.sleep(RETRY_BACKOFF).await;
+                self.runtime.sleep(interval::DISK_RETRY).await;
             }
         }
         None
@@ -159,12 +153,12 @@ impl<S: Service> Shard<S> {
                     if partition.offsets().high_watermark > from {
                         Duration::ZERO
                     } else {
-                        RETRY_BACKOFF
+                        interval::DISK_RETRY
                     }
                 }
                 Err(OffsetError::HighWatermarkUnknown(_) | OffsetError::Offline(_)) => {
                     partition.sync_now().await;
-                    RETRY_BACKOFF
+                    interval::DISK_RETRY
                 }
                 // A failed disk read may succeed on retry, and a corrupt segment is being repaired
                 // from another replica.
@@ -175,8 +169,8 @@ impl<S: Service> Shard<S> {
                         ));
                     }
                     match error {
-                        OffsetError::Corrupt(_) => REPAIR_BACKOFF,
-                        _ => RETRY_BACKOFF,
+                        OffsetError::Corrupt(_) => interval::BLOCKED_RETRY,
+                        _ => interval::DISK_RETRY,
                     }
                 }
                 Err(error) => return Err(error.into()),

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::task::Poll;
-use std::time::Duration;
 
 use highwater_broker::{Loading, Miss, TierRead};
 use highwater_partition::{Isolation, Offsets, ReadBudget, Readable};
+use highwater_runtime::interval;
 use highwater_types::Offset;
 use kafka_protocol::ResponseError;
 
@@ -20,9 +20,6 @@ use super::{Fetch, FetchTarget};
 const TIERED_BYTES_MAX: usize = 4 << 20;
 /// What a partition that is loading counts towards that.
 const LOADING_BYTES: usize = 512 << 10;
-
-/// A fetch that may wait longer repeats a failed read after this time.
-const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 impl Fetch<'_> {
     /// Reads at `from`. `spent` is the [`ReadResult::tiered_len`] of the partitions before this one.
@@ -71,7 +68,7 @@ impl Fetch<'_> {
                 ..empty
             },
             Err(Miss::Failed) => ReadResult {
-                loading: Some(self.broker.runtime().sleep(RETRY_BACKOFF)),
+                loading: Some(self.broker.runtime().sleep(interval::OBJECT_STORE)),
                 ..failed()
             },
         }

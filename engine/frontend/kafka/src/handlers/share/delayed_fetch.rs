@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_broker::{Loading, Reservation};
 use highwater_metadata::acl::Operation;
 use highwater_partition::{DelayedFetch, Isolation, Partition};
+use highwater_runtime::interval;
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_types::{Knob, Offset, TopicIdPartition, plant};
 
@@ -24,8 +25,6 @@ const FRAME_OVERHEAD_BYTES: usize = 64;
 /// How long a request waits for the group coordinator, whatever its `max_wait_ms` is.
 const COORDINATOR_WAIT_MIN: Duration = Duration::from_millis(500);
 const COORDINATOR_WAIT_MAX: Duration = Duration::from_secs(20);
-/// How often a request checks a condition whose end does not wake it.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One partition of the session, and its result.
 pub(super) struct Target {
@@ -149,7 +148,7 @@ impl DelayedShareFetch<'_> {
             }
             let mut pause = deadline.min(login_end).saturating_sub(runtime.mono());
             if is_unavailable || round.needs_retry {
-                pause = pause.min(RETRY_INTERVAL);
+                pause = pause.min(interval::POLL);
             }
             let appended = DelayedFetch::new(
                 self.bytes_min

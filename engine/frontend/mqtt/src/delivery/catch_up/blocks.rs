@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_broker::access::{ReadFailure, Router};
 use highwater_broker::{Broker, RecordBlock, RecordCache};
 use highwater_record::FrameView;
+use highwater_runtime::interval;
 use highwater_types::{Knob, MemoryKind, Offset, Position, TopicIdPartition, plant};
 
 use super::NeedsTier;
@@ -17,9 +18,6 @@ const FRAMES_BYTES: Knob<usize> = Knob::new("mqtt.catch.up.bytes", 128 << 10);
 /// A call returns once it has read this many bytes from the log. The sessions then take turns, so
 /// they pass through a backlog together even if it is larger than the cache.
 const MISSED_BYTES: usize = 1 << 20;
-
-/// How long a read waits for a follower to learn that the record is committed.
-const READ_WAIT: Duration = Duration::from_millis(100);
 
 /// The parts of the log that one core has recently read for resends and shared subscriptions.
 pub(crate) struct BlockCache(RecordCache<TopicIdPartition>);
@@ -98,7 +96,7 @@ impl BlockCache {
                     };
                 }
                 match router
-                    .read(partition, offset, RecordBlock::READ_BYTES, READ_WAIT)
+                    .read(partition, offset, RecordBlock::READ_BYTES, interval::POLL)
                     .await
                 {
                     Ok(records) if records.end() > offset => {

@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use highwater_broker::access::ReadFailure;
 use highwater_record::FrameView;
+use highwater_runtime::interval;
 
 use highwater_types::{Offset, TopicIdPartition, plant};
 
@@ -18,8 +19,6 @@ use super::match_budget::MatchBudget;
 use super::tailer::{deliver, report_deleted};
 use super::{DeliveryHub, Subscriber, filtered, presence};
 use crate::filter::topic_filter;
-
-use crate::mapping::topics::RETRY_BACKOFF;
 
 pub(crate) use blocks::BlockCache;
 
@@ -38,7 +37,7 @@ pub(crate) async fn read_once(
     let Some((partition, from, tail)) = next_cursor(hub, subscriber) else {
         // The remaining cursors wait for the tailer of another partition.
         if !subscriber.queue.borrow().cursors.is_empty() {
-            runtime.sleep(RETRY_BACKOFF).await;
+            runtime.sleep(interval::RETRY).await;
         }
         return Ok(());
     };
@@ -82,7 +81,7 @@ pub(crate) async fn read_once(
             skip_to(hub, subscriber, (partition, from, start))
         }
         // A new leader or a follower may not know yet that these records are committed.
-        Ok(_) | Err(_) => runtime.sleep(RETRY_BACKOFF).await,
+        Ok(_) | Err(_) => runtime.sleep(interval::RETRY).await,
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use highwater_broker::access::{ReadFailure, Records};
 use highwater_protocol_mqtt::topic;
+use highwater_runtime::interval;
 use highwater_runtime::task::yield_now;
 use highwater_types::{Offset, TopicIdPartition};
 
@@ -16,7 +17,7 @@ use crate::delivery::filtered;
 use crate::delivery::tailer::{READ_BYTES, report_deleted};
 use crate::filter::topic_filter;
 use crate::mapping::source::{self, RecordMapper};
-use crate::mapping::topics::{self, RETRY_BACKOFF};
+use crate::mapping::topics;
 use crate::shared_subscription::backlog::MatchedRecords;
 use crate::shared_subscription::readers::Readers;
 
@@ -92,7 +93,7 @@ impl Dispatcher {
                 Err(ReadFailure::OutOfRange { end, .. }) if end < from => {
                     self.update(|group| group.truncate_to(partition, end))?
                 }
-                Err(_) => self.runtime().sleep(RETRY_BACKOFF).await,
+                Err(_) => self.runtime().sleep(interval::RETRY).await,
             }
         }
     }

@@ -7,14 +7,13 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_broker::{StateQuota, WritePriority};
 use highwater_runtime::task::{select_biased, timeout};
-use highwater_runtime::{Observation, error};
+use highwater_runtime::{Observation, error, interval};
 use highwater_types::{ConnectionEnd, Principal, SessionKey, plant};
 
 use super::{CALL_TIMEOUT, Dispatcher, State};
 use crate::filter::group_name;
 use crate::mapping::offsets::StartOffsets;
 use crate::mapping::rules;
-use crate::mapping::topics::RETRY_BACKOFF;
 use crate::shared_subscription::access::MemberAccess;
 use crate::shared_subscription::dormant::DormantGroup;
 use crate::shared_subscription::group::{GroupConfig, SharedSubscription};
@@ -115,7 +114,7 @@ impl Dispatcher {
                 group.skip_qos0_below(&ends.into_iter().collect());
                 break;
             }
-            runtime.sleep(RETRY_BACKOFF).await;
+            runtime.sleep(interval::RETRY).await;
             is_wanted().then_some(())?;
         }
         let state = &mut *self.state.lock();
