@@ -175,13 +175,13 @@ fn a_user_with_expensive_filters_lags_and_loses_nothing() {
         world.pass(1).await;
         let mut publisher = world.connect(1, stored("bob", "publisher")).await;
         let mut burst = BytesMut::new();
-        for _ in 0..900 {
+        for _ in 0..2_000 {
             Packet::Publish(message(&filters[0], 0, 0)).encode(Version::V5, &mut burst);
         }
         publisher.write(burst.freeze()).await;
         assert_eq!(
             (alice.rest().await.len(), bob.rest().await.len()),
-            (900, 900)
+            (2_000, 2_000)
         );
         world.assert_limits_bob("mqtt_matching_steps");
     });

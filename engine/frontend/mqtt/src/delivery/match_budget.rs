@@ -1,8 +1,10 @@
 //! Bounds the work in one turn of a reader that serves many principals, and the reader's lag.
 //!
-//! A reader that stays behind the end of the log is overloaded. Until it has caught up, it reads
-//! several times in each turn, and excludes the principal whose filters cost most. Subscriptions that
-//! are excluded or cannot keep up read the log themselves, so they lose nothing.
+//! The rule: a reader that has not reached the end of the log for [`BEHIND_TURNS_MAX`] turns is
+//! overloaded until it does. An overloaded reader fills each turn with reads, and excludes the user
+//! whose filters cost most. That user's subscriptions read the log themselves, so they lose nothing.
+//!
+//! The rule protects users from each other, so it does not apply without logins.
 
 use std::time::Duration;
 
@@ -24,9 +26,7 @@ const CHEAP_STEPS: usize = 8;
 pub(super) const ACL_STEPS: usize = 16;
 /// A reader is overloaded after this many turns behind the end of the log. A shorter burst excludes
 /// no one, because separate reads cost more in total.
-const BEHIND_TURNS_MAX: u32 = 16;
-/// The same if the reader serves one user. It bounds the lag that a second user finds.
-const BEHIND_TURNS_ALONE_MAX: u32 = 256;
+const BEHIND_TURNS_MAX: u32 = 64;
 /// What an overloaded reader reads in one turn. It must exceed what publishers append meanwhile.
 const OVERLOADED_TURN_BYTES: usize = 4 << 20;
 
@@ -77,7 +77,7 @@ impl MatchBudget {
     /// How long the next read may wait for records. If all batches are large, only an empty read
     /// shows that the reader keeps up.
     pub(crate) fn read_wait(&self) -> Duration {
-        if self.behind_turns < BEHIND_TURNS_MAX / 2 {
+        if self.behind_turns == 0 {
             interval::SLOW_TICK
         } else {
             Duration::ZERO
@@ -92,13 +92,9 @@ impl MatchBudget {
         let is_behind =
             self.is_exhausted() || read_len > 0 && last_two_len > READ_BYTES.get() as usize;
         self.turn_len += read_len;
-        let only_owner = trie.only_owner();
-        // Without logins, there is no other user to protect.
-        if !is_behind || only_owner == Some(Owner::of(&Principal::anonymous())) {
+        if !is_behind || trie.only_owner() == Some(Owner::of(&Principal::anonymous())) {
             (self.behind_turns, self.excluded) = (0, None);
-        } else if self.behind_turns
-            < only_owner.map_or(BEHIND_TURNS_MAX, |_| BEHIND_TURNS_ALONE_MAX)
-        {
+        } else if self.behind_turns < BEHIND_TURNS_MAX {
             self.behind_turns += 1;
         } else if self.is_exhausted() {
             // If the others have exhausted the turn, the next one samples all owners again.
@@ -185,13 +181,11 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_overload_excludes_the_costliest_owner_and_later_if_it_is_alone() {
-        let expected = [None, Some(owner("mallory"))];
-        assert_eq!([8, 9].map(|it| excluded(&trie("alice"), it)), expected);
-        assert_eq!(
-            [128, 129].map(|it| excluded(&trie("mallory"), it)),
-            expected
-        );
+    fn a_lasting_overload_excludes_the_costliest_owner_even_if_it_is_the_only_one() {
+        for other in ["alice", "mallory"] {
+            let owners = [32, 33].map(|batch_count| excluded(&trie(other), batch_count));
+            assert_eq!(owners, [None, Some(owner("mallory"))], "beside {other}");
+        }
     }
 
     #[test]
@@ -207,7 +201,7 @@ mod tests {
     fn an_exclusion_ends_only_at_the_end_of_the_log() {
         let trie = trie("alice");
         for read_lens in [[100, LARGE, 100, 100], [LARGE, LARGE, LARGE, 0]] {
-            let mut budget = after_batches(&trie, 9);
+            let mut budget = after_batches(&trie, 33);
             let states = read_lens.map(|read_len| {
                 budget.end_read(&trie, read_len);
                 (budget.excluded().is_some(), budget.read_wait())
@@ -220,8 +214,8 @@ mod tests {
     #[test]
     fn a_reader_that_stays_behind_reads_more_in_a_turn_although_nothing_matches() {
         let (trie, mut budget) = (trie("alice"), MatchBudget::default());
-        let yields = Vec::from_iter((1..=50).filter(|_| budget.end_read(&trie, LARGE)));
-        assert_eq!(yields, Vec::from_iter((1..=16).chain([32, 48])));
+        let yields = Vec::from_iter((1..=100).filter(|_| budget.end_read(&trie, LARGE)));
+        assert_eq!(yields, Vec::from_iter((1..=64).chain([80, 96])));
         assert_eq!(budget.excluded(), None);
     }
 }
