@@ -327,7 +327,7 @@ impl Monitor {
                 .collect(),
             relayed_brokers: self
                 .broker
-                .routed_peers()
+                .peers()
                 .map(|peers| peers.relayed_nodes())
                 .unwrap_or_default(),
             lacks_store: settings.remote.store.is_none()

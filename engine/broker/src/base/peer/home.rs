@@ -102,13 +102,17 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
             Err(error @ PeerError::Unreachable { .. }) => error,
             other => return other,
         };
-        let Some((relay, address)) = routing.and_then(|routing| routing.relay_for(node)) else {
+        let Some(routing) = routing else {
+            return Err(error);
+        };
+        let Some((relay, address)) = routing.relay_for(node) else {
             return Err(error);
         };
         let dialed = dial_through(&runtime, &me, (relay, &address), node).await;
         if dialed.is_some() {
             runtime.mark("peer.relayed");
             wire.relay.get_or_init(|| relay);
+            routing.add_relayed(node, &wire);
         }
         dialed.ok_or(error)
     };

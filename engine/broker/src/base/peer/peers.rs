@@ -1,10 +1,10 @@
 //! The pool of outbound connections to the other nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_channel::mpsc::{UnboundedSender, unbounded};
@@ -38,6 +38,8 @@ pub struct Peers {
     too_large_log: LogLimiter,
     /// `None` in the pool for the quorum and the controller, whose connections are always direct.
     routing: Option<Arc<Routing>>,
+    /// In that pool: the relayed connections of all pools that were made by [`Peers::routed`].
+    relayed: Lock<Vec<(BrokerId, Weak<Wire>)>>,
     pub(crate) foreign: Lock<Option<ForeignNodes>>,
     pub(crate) superseded: OnceSignal<BrokerId>,
 }
@@ -58,6 +60,17 @@ impl Routing {
         let address = self.direct.address(controller)?;
         (is_third && self.metadata.state().is_unfenced(to)).then_some((controller, address))
     }
+
+    /// Records that `wire`, a connection to `to`, passes through a third node.
+    pub(super) fn add_relayed(&self, to: BrokerId, wire: &Arc<Wire>) {
+        let mut relayed = self.direct.relayed.lock();
+        relayed.retain(|(_, wire)| is_open(wire));
+        relayed.push((to, Arc::downgrade(wire)));
+    }
+}
+
+fn is_open(wire: &Weak<Wire>) -> bool {
+    wire.upgrade().is_some_and(|wire| wire.ended().is_none())
 }
 
 struct Node {
@@ -112,6 +125,7 @@ impl Peers {
             connect_requests: wanted,
             too_large_log: LogLimiter::default(),
             routing,
+            relayed: Lock::default(),
             foreign: Lock::default(),
             superseded: OnceSignal::default(),
         })
@@ -127,14 +141,12 @@ impl Peers {
         Self::with_routing(self.runtime.clone(), self.me.clone(), Some(routing))
     }
 
-    /// The nodes whose shared connection passes through a third node.
+    /// The nodes to which a connection of any pool that was made from this one passes through a third
+    /// node. If only large packets are lost, only the pools that send some notice it.
     pub fn relayed_nodes(&self) -> Vec<BrokerId> {
-        let is_relayed = |wire: &Arc<Wire>| wire.relay.get().is_some() && wire.ended().is_none();
-        let nodes = self.nodes.lock();
-        let relayed = nodes
-            .iter()
-            .filter(|(_, node)| node.wire.as_ref().is_some_and(is_relayed));
-        relayed.map(|(id, _)| *id).collect()
+        let relayed = self.relayed.lock();
+        let open = relayed.iter().filter(|(_, wire)| is_open(wire));
+        Vec::from_iter(BTreeSet::from_iter(open.map(|(node, _)| *node)))
     }
 
     /// Sets this node's cluster id: see [`Identity::set_cluster_id`].
