@@ -119,6 +119,13 @@ impl Partition {
         state.advance_high_watermark();
     }
 
+    /// Records that the replica fetcher of `broker` has lost its connection, and when it last fetched.
+    pub fn on_follower_disconnected(&self, broker: BrokerId, last_fetch_at: Duration) {
+        if let Role::Leading(leader_state) = &mut self.lock().role {
+            leader_state.on_follower_disconnected(broker, last_fetch_at);
+        }
+    }
+
     /// Discards the follower state of `broker`, which was fenced or has restarted.
     pub fn remove_follower(&self, broker: BrokerId) {
         let mut state = self.lock();

@@ -84,7 +84,7 @@ impl PartitionConfig {
 /// - **Change the leader:** [`Self::apply_partition_state`], [`Self::prepare_transfer`],
 ///   [`Self::resign_from`]
 /// - **Shrink and expand the ISR:** [`Self::next_isr_change`], [`Self::on_alter_isr_outcome`],
-///   [`Self::remove_follower`]
+///   [`Self::on_follower_disconnected`], [`Self::remove_follower`]
 /// - **Replicate as the leader:** [`Self::update_follower`], [`Self::read_for_follower`],
 ///   [`Self::is_copying_packed_segment`]
 /// - **Replicate as a follower:** [`Self::position`], [`Self::apply_fetch_result`],

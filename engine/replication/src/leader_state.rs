@@ -92,6 +92,8 @@ struct Follower {
     /// The latest time at which the leader had only records that the follower now has. Kafka:
     /// `lastCaughtUpTimeMs`. Zero if it has never caught up.
     caught_up_at: Duration,
+    /// Set while the follower has no connection: the time of its last fetch of any partition.
+    silent_since: Option<Duration>,
     /// Set while outside the ISR: an upper bound on the high watermark when the follower first
     /// caught up to it. During a reassignment the follower joins only once it has fsynced up to
     /// this offset, because the replicas being removed may hold the only durable copies of older
@@ -236,6 +238,7 @@ impl LeaderState {
             last_fetch_at: now,
             catch_up_target,
             caught_up_at,
+            silent_since: None,
             must_sync_to: before.and_then(|before| before.must_sync_to),
         };
         self.followers.insert(broker, follower);
@@ -244,6 +247,15 @@ impl LeaderState {
     /// Discards the follower state of `broker`, which was fenced or has restarted.
     pub fn remove_follower(&mut self, broker: BrokerId) {
         self.followers.remove(&broker);
+    }
+
+    /// Records that the connection of `broker` has closed, and when it last fetched any partition. It
+    /// stays in the ISR while it has all records. After the next append, its lag counts from that time,
+    /// as in Kafka.
+    pub fn on_follower_disconnected(&mut self, broker: BrokerId, last_fetch_at: Duration) {
+        if let Some(follower) = self.followers.get_mut(&broker) {
+            follower.silent_since = Some(last_fetch_at);
+        }
     }
 
     /// The offsets of an ISR member, if it has fetched in this leader epoch.
@@ -369,6 +381,8 @@ impl LeaderState {
                     offset: own.end,
                     at: now,
                 };
+            } else if let Some(since) = follower.silent_since {
+                follower.caught_up_at = follower.caught_up_at.min(since);
             }
             let has_committed = reached >= high_watermark && reached >= self.epoch_start_offset;
             // A new leader's high watermark may still be too low.

@@ -307,6 +307,24 @@ fn the_first_record_after_an_idle_period_does_not_shrink_the_isr() {
 }
 
 #[test]
+fn the_first_record_removes_a_follower_that_disconnected_long_before_unless_it_has_returned() {
+    for has_returned in [false, true] {
+        let mut leadership = leading(&[ONE, TWO], 0);
+        leadership.update_follower(TWO, 22, offsets(5, 5), Offset(5), at(2));
+        leadership.on_follower_disconnected(TWO, at(3));
+        let requested = |leadership: &mut LeaderState, own, now| {
+            leadership.propose_isr(own, Offset(5), Fsync, LAG, at(now), |_| true)
+        };
+        assert_eq!(requested(&mut leadership, offsets(5, 5), 39), None);
+        if has_returned {
+            leadership.update_follower(TWO, 22, offsets(5, 5), Offset(5), at(39));
+        }
+        let expected = (!has_returned).then(|| vec![(ONE, 11)]);
+        assert_eq!(requested(&mut leadership, offsets(6, 6), 40), expected);
+    }
+}
+
+#[test]
 fn acknowledgements_do_not_wait_for_a_replica_that_is_seconds_behind() {
     let mut leadership = leading(&[ONE, THREE], 0);
     leadership.update_follower(THREE, 33, offsets(90, 90), Offset(90), at(8));

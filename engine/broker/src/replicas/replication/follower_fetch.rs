@@ -58,6 +58,8 @@ struct SessionState {
     /// The same among the throttled partitions, which take turns separately.
     last_throttled: Option<TopicIdPartition>,
     deferred: Deferred,
+    /// When the last fetch arrived.
+    last_fetch_at: Option<Duration>,
 }
 
 /// The response to one fetch, before compression.
@@ -131,7 +133,19 @@ impl FollowerSessions {
     /// connections are applied again, because stale ones from this connection may have overwritten
     /// them.
     pub(crate) fn close(&self, from: &Caller) {
-        self.by_connection.lock().remove(&from.connection);
+        let mut sessions = self.by_connection.lock();
+        let closed = sessions.remove(&from.connection);
+        let has_other = sessions
+            .values()
+            .any(|session| session.from.node == from.node);
+        drop(sessions);
+        let last_fetch_at = closed.and_then(|session| session.state.lock().last_fetch_at);
+        if let Some(last_fetch_at) = last_fetch_at.filter(|_| !has_other) {
+            // An idle partition gets no positions, so it cannot notice that they have stopped.
+            for partition in self.ctx.catalog().partitions() {
+                partition.on_follower_disconnected(from.node, last_fetch_at);
+            }
+        }
         self.reapply_session_positions(|session| session.from.node == from.node, |_| true);
     }
 
@@ -227,6 +241,7 @@ impl FollowerSessions {
     ) -> Vec<PartitionFetchResponse> {
         let ctx = &self.ctx;
         let session = self.session_of(from);
+        session.state.lock().last_fetch_at = Some(ctx.runtime.mono());
         let wait = Duration::from_millis(u64::from(fetch.wait_ms));
         let deadline = ctx.runtime.mono() + wait;
         let mut follower_allowance = fetch.throttled_bytes_max as usize;
