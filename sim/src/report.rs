@@ -316,7 +316,7 @@ pub const IN_CLUSTERS: &[&str] = &[
     "packed.read",
     "partition.deposed",
     "partition.resigned",
-    "partition.taken-over",
+    "partition.follower-elected",
     "produce.duplicate",
     "replica.compressed",
     "replica.compressed-shared",

@@ -72,7 +72,7 @@ impl ReplicaState {
     ) {
         // Above the high watermark, this log may have other records than those that were committed.
         let end = self.offsets.high_watermark.min(self.log.end());
-        self.runtime.mark("partition.leads-uncleanly");
+        self.runtime.mark("partition.unclean-leader");
         let earlier = if lacks_compacted_records {
             ", and so may all earlier values of their keys, which compaction had removed"
         } else {

@@ -175,7 +175,7 @@ impl ReplicaState {
         }
         self.refetch_at = Some(at);
         let partition = self.partition();
-        self.runtime.spawn("replica-again", async move {
+        self.runtime.spawn("refetch-timer", async move {
             partition.runtime.sleep(pause).await;
             let mut state = partition.lock();
             if state.refetch_at == Some(at) {

@@ -251,7 +251,7 @@ impl ReplicaState {
         } else {
             self.sync.block_reads_until(None);
             self.runtime.mark(match self.role {
-                Role::Following(Some(_)) => "partition.taken-over",
+                Role::Following(Some(_)) => "partition.follower-elected",
                 // This broker knows of no immediately preceding leader.
                 _ => "partition.leads",
             });

@@ -63,7 +63,7 @@ impl<M: Machine, C: Consensus + 'static> Task<M, C> {
                     entries,
                 };
                 let shared = Arc::clone(&self.shared);
-                self.runtime.spawn("quorum-renew", async move {
+                self.runtime.spawn("quorum-rotate", async move {
                     let outcome = raft_log.rotate(&state).await;
                     shared.push(|batch| batch.written = Some(CompletedWrite { raft_log, outcome }));
                 });

@@ -135,7 +135,7 @@ impl Controller {
             return;
         }
         let this = Arc::clone(self);
-        self.ctx.runtime.spawn("look-after", async move {
+        self.ctx.runtime.spawn("probe-broker", async move {
             if peers.probe(node, PROBE_LIMIT).await == Probe::PortClosed {
                 this.fence_stopped_broker(node, incarnation).await;
             }

@@ -150,7 +150,7 @@ impl ReplicaFetchers {
             let ready_set = leaders.entry(leader).or_insert_with(|| {
                 let ready_set = ReadySet::new();
                 let fetcher = Arc::clone(self).run_fetcher(leader, Arc::clone(&ready_set));
-                self.ctx.runtime.spawn("copy", fetcher);
+                self.ctx.runtime.spawn("replica-fetcher", fetcher);
                 ready_set
             });
             if partition.subscribe(ready_set) {
