@@ -8,18 +8,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_protocol_peer::{PeerRejection, ReportLost, ReportUnreadable, Request};
-use highwater_runtime::{error, interval};
+use highwater_protocol_peer::{ReportLost, ReportUnreadable, Request};
+use highwater_runtime::{LogLimiter, error, interval};
 use highwater_types::{TopicIdPartition, plant};
 
 use crate::background::repair::Repairer;
 use crate::base::context::BrokerContext;
-use crate::control::controller_client::{CALL_LIMIT, ControllerCallError, ControllerClient};
+use crate::control::controller_client::{CALL_LIMIT, ControllerClient};
 use crate::control::publisher::MetadataPublisher;
 use crate::replicas::logs::start_report::StartReport;
-
-/// A report is abandoned after this many unexpected responses.
-const ATTEMPTS_MAX: u32 = 100;
 
 /// Reports replicas that lack committed records to the controller.
 pub(crate) struct LossReporter {
@@ -45,7 +42,7 @@ impl LossReporter {
     }
 
     /// Reports logs that lost their head, may have lost other records, or cannot be read. Returns
-    /// once the controller has committed the report, or the report was abandoned.
+    /// once the controller has committed the report, or the broker is stopping.
     pub(crate) async fn report_data_loss(&self, report: &StartReport) {
         let ctx = &self.ctx;
         let has_peers = !ctx.is_single_node();
@@ -179,39 +176,30 @@ impl LossReporter {
         known.is_some_and(|known| known.is_in_isr_or_elr(me) && known.isr_and_elr().count() > 1)
     }
 
-    /// Retries `request` until the controller has committed it, however long there is no controller.
+    /// Retries `request` until the controller has committed it. Returns false if the broker is stopping.
     ///
-    /// Returns false if the broker is stopping, or after [`ATTEMPTS_MAX`] unexpected responses,
-    /// such as those of an older controller.
+    /// It never gives up: this broker would then be unfenced as if its replicas had all committed records.
     async fn report_until_committed(&self, request: &impl Request) -> bool {
-        let (mut response, mut failed) = (String::new(), 0);
-        while failed < ATTEMPTS_MAX {
-            response = match self.client.call(request.clone(), CALL_LIMIT).await {
+        let runtime = &self.ctx.runtime;
+        let mut log_at = runtime.mono() + LogLimiter::INTERVAL;
+        loop {
+            let failure = match self.client.call(request.clone(), CALL_LIMIT).await {
                 Ok(Ok(_)) => return true,
-                // These never count as failures: this broker must not be unfenced as if its
-                // replicas had all committed records.
-                Ok(Err(PeerRejection::Unavailable(why))) => why,
-                Err(
-                    error @ (ControllerCallError::NoController | ControllerCallError::NoMajority),
-                ) => error.to_string(),
-                Ok(Err(rejection)) => {
-                    failed += 1;
-                    rejection.to_string()
-                }
-                Err(error) => {
-                    failed += 1;
-                    error.to_string()
-                }
+                Ok(Err(rejection)) => rejection.to_string(),
+                Err(error) => error.to_string(),
             };
             if self.ctx.is_stopping() {
                 return false;
             }
+            if runtime.mono() >= log_at {
+                log_at = runtime.mono() + LogLimiter::INTERVAL;
+                error!(
+                    runtime,
+                    "this broker stays fenced until the controller has recorded its data loss, which \
+                     keeps failing: {failure}. Check the controller, and the network to it"
+                );
+            }
             self.client.back_off().await;
         }
-        error!(
-            self.ctx.runtime,
-            "cannot report this broker's data loss to the controller: {response}"
-        );
-        false
     }
 }
