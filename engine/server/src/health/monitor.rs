@@ -18,7 +18,7 @@ use highwater_protocol_admin::health::DescribeHealth;
 use highwater_protocol_peer::{Handlers, Request};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, plant};
+use highwater_types::{BrokerId, plant};
 
 use super::facts::{BrokerFacts, Brokers, ClusterFacts, Facts, TopicReports};
 use super::remote::BackupFacts;
@@ -31,6 +31,10 @@ pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a broker may take to respond to a poll.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Startup waits while the clock differs by this much from the agreed time. Until it is first adjusted, it
+/// may show the last reading of the previous run.
+const START_CLOCK_ERROR_MS: u64 = 1_000;
 
 /// A broker whose last response is older counts as unreachable. One missed poll does not suffice.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(10);
@@ -139,7 +143,7 @@ impl Monitor {
         let clocks = self.broker.peer_clocks();
         let is_agreed = || {
             (pending.get() == 0 || clocks.last_majority_time_ms().is_some())
-                && clocks.agreed_time_ms().abs_diff(runtime.wall_ms()) <= CLOCK_TOLERANCE_MS
+                && clocks.agreed_time_ms().abs_diff(runtime.wall_ms()) < START_CLOCK_ERROR_MS
         };
         timeout(runtime, POLL_TIMEOUT, clocks.changed.wait_until(is_agreed)).await;
     }
