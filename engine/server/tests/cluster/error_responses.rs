@@ -287,7 +287,10 @@ fn an_out_of_sync_replica_becomes_leader_if_unclean_election_is_enabled() {
         .await;
         let state = partition(&nodes[0], "u");
         assert_eq!(state.unclean_epoch, state.leader_epoch, "{state:?}");
-        assert_eq!(nodes[1].runtime.marked("partition.unclean-leader"), 1);
+        until(&world, "it has applied the election", || {
+            nodes[1].runtime.marked("partition.unclean-leader") == 1
+        })
+        .await;
         let mut client = KafkaClient::connect(&world, "10.0.0.2:9092").await;
         assert_eq!(client.produce("u", &batch_of(&["c"])).await.error_code, 0);
         let broker = begin(&first, 1, 3).await.expect("it starts");
