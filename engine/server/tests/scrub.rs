@@ -45,7 +45,8 @@ fn a_restart_continues_the_round_and_does_not_repeat_a_complete_one() {
         }));
         world = world.kill();
     }
-    assert_eq!(peaks, [SEGMENT_COUNT as u64, 2, 0]);
+    // A run verifies its first segment before the first pause, so the gauge is never seen with it.
+    assert_eq!(peaks, [SEGMENT_COUNT as u64 - 1, 1, 0]);
 }
 
 #[test]
