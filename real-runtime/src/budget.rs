@@ -47,6 +47,8 @@ pub(crate) struct Budget {
     pub connections: u64,
     /// Removed files that wait to be closed; part of the reserve.
     pub closing: u64,
+    /// Accepted connections of one port that wait for their core; part of the reserve.
+    pub handed: u64,
 }
 
 impl Budget {
@@ -66,6 +68,7 @@ impl Budget {
             files_limit,
             connections: (shared - files).max(SHARE_MIN),
             closing: reserve / 4,
+            handed: reserve / 4,
         }
     }
 }

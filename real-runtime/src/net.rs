@@ -19,6 +19,7 @@ use highwater_runtime::{
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
+use crate::budget::BUDGET;
 use crate::lookup::{STARTUP_LIMIT, lookup};
 use crate::resources::limit_of;
 use crate::tls::TlsContext;
@@ -169,12 +170,12 @@ enum Source {
         leaves_reserve: bool,
     },
     /// Another core accepts for this one.
-    Handed(mpsc::UnboundedReceiver<(StdStream, SocketAddr)>),
+    Handed(mpsc::Receiver<(StdStream, SocketAddr)>),
 }
 
 struct CoreHandle {
     load: Load,
-    sender: mpsc::UnboundedSender<(StdStream, SocketAddr)>,
+    sender: mpsc::Sender<(StdStream, SocketAddr)>,
 }
 
 impl RealListener {
@@ -194,9 +195,11 @@ impl RealListener {
             panic!("a share of a port cannot be split again");
         };
         *leaves_reserve = true;
+        // A connection that waits for its core holds a descriptor, but no limit has counted it yet.
+        let queue_len = (BUDGET.handed as usize / cores.max(1)).max(1);
         let mut rest = Vec::new();
         for _ in 1..cores {
-            let (sender, receiver) = mpsc::unbounded_channel();
+            let (sender, receiver) = mpsc::channel(queue_len);
             let load = Load::default();
             others.push(CoreHandle {
                 load: Arc::clone(&load),
@@ -235,7 +238,7 @@ impl RealListener {
                 } => {
                     let (stream, peer) = accept_one(listeners, *leaves_reserve).await?;
                     if let Some(share) = less_loaded_core(others, &self.load) {
-                        share.hand(stream, peer);
+                        share.hand(stream, peer).await;
                         continue;
                     }
                     self.load.fetch_add(1, Ordering::Relaxed);
@@ -316,16 +319,16 @@ fn less_loaded_core<'a>(others: &'a mut Vec<CoreHandle>, own: &Load) -> Option<&
 }
 
 impl CoreHandle {
-    /// Hands the connection to this share's core. If that core is exiting, the connection is
-    /// dropped and the peer sees it closed, as it would a moment later anyway.
-    fn hand(&self, stream: TcpStream, peer: SocketAddr) {
+    /// Hands the connection to this share's core, and waits while its queue is full. If that core is
+    /// exiting, the connection is dropped and the peer sees it closed, as it would a moment later anyway.
+    async fn hand(&self, stream: TcpStream, peer: SocketAddr) {
         let Ok(stream) = stream.into_std() else {
             return;
         };
         // Counted before that core accepts it: otherwise a burst would go to one core while it is
         // busy.
         self.load.fetch_add(1, Ordering::Relaxed);
-        if self.sender.send((stream, peer)).is_err() {
+        if self.sender.send((stream, peer)).await.is_err() {
             self.load.fetch_sub(1, Ordering::Relaxed);
         }
     }
