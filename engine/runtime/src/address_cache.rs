@@ -68,7 +68,6 @@ impl AddressCache {
         }
         let known = self.hosts.entry(host.to_owned()).or_default();
         known.used_at = now;
-        plant!("lookup-result-discarded" => known.addresses.clear());
         let starts_lookup = known.pending_since.is_none();
         let began = *known.pending_since.get_or_insert(now);
         let wait = if known.addresses.is_empty() {
@@ -92,6 +91,7 @@ impl AddressCache {
             .expect("a name with a lookup is kept");
         let began = known.pending_since.take().expect("a lookup ends once");
         known.took = now.saturating_sub(began);
+        plant!("lookup-result-discarded" => if known.took > REFRESH_WAIT { return });
         known.failure = match found {
             Ok(addresses) if addresses.is_empty() => Some("the name has no address".to_owned()),
             Ok(addresses) => {

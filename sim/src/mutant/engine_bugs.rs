@@ -178,7 +178,7 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
     ("login-never-expires", scenario!("security/single-node-restarts"),
         "Requests are served after `connections.max.reauth.ms`."),
     ("lookup-result-discarded", scenario!("network/restart-with-slow-dns"),
-        "Each connection waits for a DNS lookup of its own, which takes longer than its timeout."),
+        "The result of a slow DNS lookup is discarded, so no connection gets an address."),
     ("lossy-replica-stays-in-isr", scenario!("power-loss/follower-then-leader-with-min-isr-1"),
         "Before KIP-966: with `min.insync.replicas=1`, a replica that lost its page cache stays \
          in the ISR."),
