@@ -1,5 +1,6 @@
 """MQTT clients of every broker are served during a fault that does not end."""
 
+import contextlib
 import json
 import subprocess
 from pathlib import Path
@@ -26,7 +27,9 @@ def publish_and_receive(world, prefix):
 
 @pytest.mark.parametrize("fault", ["cut", "mtu"])
 def test_a_failed_link_between_two_brokers_is_bypassed_and_named(launcher, fault):
-    world = highwater(launcher, SETTINGS, count=3, faults=True)
+    # If small packets pass, a follower keeps fetching, so each partition's first write waits until it has lagged.
+    settings = {"replica.lag.time.max.ms": 3_000} if fault == "mtu" else {}
+    world = highwater(launcher, SETTINGS | settings, count=3, faults=True)
     publish_and_receive(world, "before")
     controller = world.cluster.await_whole()["controller"]
     pair = [node for node in (1, 2, 3) if node != controller]
@@ -40,7 +43,13 @@ def test_a_failed_link_between_two_brokers_is_bypassed_and_named(launcher, fault
         return [it["brokers"] for it in json.loads(world.get("/health", controller))["reasons"] if it["code"] == "broken_link"]
 
     eventually(lambda: broken_links() == [pair], "health names the pair", 60)
-    publish_and_receive(world, "during")
+    # Each connection notices a wrong MTU at its own first large packet, which can fail one attempt of a client.
+    for attempt in range(4 if fault == "mtu" else 0):
+        with contextlib.suppress(AssertionError, TimeoutError):
+            publish_and_receive(world, f"attempt-{attempt}")
+            break
+    else:
+        publish_and_receive(world, "during")
     world.cluster.link("heal")
     eventually(lambda: not broken_links(), "direct connections", 60)
 
