@@ -57,12 +57,8 @@ impl Partition {
                 });
             }
             if to > offsets.start {
-                let start = state.log.delete_before(to)?;
-                state.offsets.advance_start(start);
-                state.followers.on_start_advanced(self.runtime.mono());
-                state.tail.trim(start);
+                state.advance_log_start(to)?;
                 self.runtime.mark("records.deleted");
-                state.notify_subscribers();
             }
             if state.log.durable_start() < to {
                 state.log.publish_start();
@@ -81,21 +77,6 @@ impl Partition {
             return Err(OffsetError::Offline(NO_SPACE.to_owned()));
         }
         self.await_low_watermark(to, limit).await
-    }
-
-    /// Returns the smallest log start offset of the other ISR members, if this broker is the leader
-    /// and all of them have deleted the corrupt records at `from`. This happens when a previous
-    /// leader deleted records and this broker took over before applying the deletion.
-    pub fn followers_start_after(&self, from: Offset) -> Option<Offset> {
-        let state = self.lock();
-        let Role::Leading(leader_state) = &state.role else {
-            return None;
-        };
-        let in_sync = leader_state.isr_state().in_sync.iter();
-        let others = in_sync.filter(|broker| **broker != state.me);
-        let starts = others.map(|broker| state.followers.lowest_start(*broker));
-        let start = starts.min()?;
-        (start > from && start > state.offsets.start).then_some(start)
     }
 
     /// Waits until no ISR member has records before `to`, and returns their smallest log start
@@ -134,6 +115,38 @@ impl Partition {
 }
 
 impl ReplicaState {
+    /// Hides the committed records below `to`. The new log start offset is durable after the next fsync.
+    fn advance_log_start(&mut self, to: Offset) -> Result<(), OffsetError> {
+        let start = self.log.delete_before(to)?;
+        self.offsets.advance_start(start);
+        self.followers.on_start_advanced(self.runtime.mono());
+        self.tail.trim(start);
+        self.notify_subscribers();
+        Ok(())
+    }
+
+    /// On the leader, deletes the records that all other ISR members have deleted.
+    ///
+    /// An ISR member lacks committed records only if a leader has deleted them. This replica still has
+    /// them if it took over before it applied that deletion, or if its `partition.meta` was corrupt.
+    pub(crate) fn adopt_followers_start(&mut self) {
+        let Role::Leading(leader_state) = &self.role else {
+            return;
+        };
+        let in_sync = leader_state.isr_state().in_sync.iter();
+        let others = in_sync.filter(|broker| **broker != self.me);
+        let starts = others.map(|broker| self.followers.lowest_start(*broker));
+        let Some(start) = starts.min() else { return };
+        if self.offsets.start < start
+            && start <= self.offsets.high_watermark
+            && self.lifecycle.is_writable()
+            && self.advance_log_start(start).is_ok()
+        {
+            self.runtime.mark("records.followers-start-adopted");
+            self.start_sync();
+        }
+    }
+
     /// The smallest log start offset in the maximal ISR; `None` if this broker is not the leader.
     fn low_watermark(&self) -> Option<Offset> {
         // A log start offset that is not durable may move back after a crash.

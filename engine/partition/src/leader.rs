@@ -59,6 +59,9 @@ impl Partition {
             state.notify_subscribers();
         }
         state.advance_high_watermark();
+        if position.log_start > state.offsets.start {
+            state.adopt_followers_start();
+        }
         is_outside_isr && position.end >= state.offsets.high_watermark
     }
 

@@ -102,7 +102,7 @@ impl PartitionConfig {
 ///   [`Self::can_pack`], [`Self::awaits_packer`], [`Self::await_packed`]
 /// - **Repair corruption:** [`Self::suspect_at`], [`Self::has_suspects`], [`Self::take_suspects`],
 ///   [`Self::segment`], [`Self::unreported_segments`], [`Self::unreplicable_offset`],
-///   [`Self::followers_start_after`], [`Self::read_for_compacted_repair`]
+///   [`Self::read_for_compacted_repair`]
 /// - **Handle disk faults:** [`Self::record_loss`], [`Self::data_loss`], [`Self::intact_end`],
 ///   [`Self::on_unknown_format`], [`Self::take_offline_for_space`]
 /// - **Tiered storage:** [`Self::encoded_batches`], [`Self::awaits_tier_producers`],

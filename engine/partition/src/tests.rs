@@ -593,7 +593,7 @@ fn a_follower_with_a_full_disk_appends_nothing_and_refetches() {
 }
 
 #[test]
-fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
+fn a_leader_deletes_the_records_that_all_other_isr_members_have_deleted() {
     let rt = TestRuntime::new(1);
     let mut small = config();
     small.log.segment_bytes = 300;
@@ -609,29 +609,16 @@ fn corrupt_records_can_be_dropped_once_all_followers_start_after_them() {
     let highwater_log::SegmentRange { start, end, .. } = leader
         .with_log(|log| log.local().sealed_segments().next())
         .expect("it has rolled");
-    assert_eq!(
-        leader.followers_start_after(start),
-        None,
-        "no follower has fetched"
-    );
     while exchange(&leader, &follower) {
         rt.advance(SYNC * 9);
     }
     let mut position = follower.position().expect("it follows");
-    assert_eq!(
-        leader.followers_start_after(start),
-        None,
-        "it has them still"
-    );
+    assert_eq!(leader.offsets().start, start, "the follower has them");
     position.log_start = end;
     leader.update_follower(TWO, 1, &position);
-    assert_eq!(leader.followers_start_after(start), Some(end));
-    leader.apply_partition_state(&led_by(TWO, 2, &[ONE, TWO]), None);
-    assert_eq!(
-        leader.followers_start_after(start),
-        None,
-        "its leader decides"
-    );
+    assert_eq!(leader.offsets().start, end);
+    rt.advance(SYNC * 9);
+    assert_eq!(leader.with_log(|log| log.durable_start()), end);
 }
 
 #[test]

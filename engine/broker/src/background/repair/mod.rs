@@ -244,22 +244,10 @@ impl Repairer {
                 }
             }
         }
-        if let Some(start) = partition.followers_start_after(corruption.from)
-            && partition
-                .delete_records(Some(start), CHUNK_TIMEOUT)
-                .await
-                .is_ok()
-        {
-            ctx.runtime.mark("segment.corrupt-deleted");
-            warn!(
-                ctx.runtime,
-                topic = %name.topic,
-                partition = name.partition,
-                "{name}/{no}.msg is {corruption}; all other replicas have deleted the records before \
-                 offset {start}, so this broker deleted them too"
-            );
-            let range = partition.segment(no).sealed_range();
-            return range.is_none_or(|range| range.end <= start);
+        // The other replicas cannot provide records that are deleted, and nothing will read them here.
+        let range = partition.segment(no).sealed_range();
+        if range.is_none_or(|range| range.end <= partition.offsets().start) {
+            return true;
         }
         self.log_unrepaired(partition, no, &corruption, &why);
         false
