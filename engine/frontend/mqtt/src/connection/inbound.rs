@@ -161,8 +161,10 @@ impl Inbound {
         let Some(reason) = connection.session().liveness.stop_reason() else {
             return;
         };
+        let len = self.throttle.finish(reason);
+        connection.session().liveness.set_last_input_len(len);
         // The wills of an isolated broker are about to be published, and a shutdown cannot wait.
-        if self.throttle.finish(reason) > LAST_INPUT_BYTES_MAX || hub.ctx.is_unavailable() {
+        if len > LAST_INPUT_BYTES_MAX || hub.ctx.is_unavailable() {
             return;
         }
         if input.is_waiting() || jobs.is_running(Job::Input) && input.has_more(context, hub) {

@@ -12,6 +12,8 @@ const LAST_INPUT_PAUSE: Duration = Duration::from_millis(1);
 const LAST_INPUT_TIMEOUT: Duration = Duration::from_millis(500);
 /// For how long the broker's own delays can extend that timeout. Publishes are retried as long.
 const LAST_INPUT_DELAY_MAX: Duration = Duration::from_secs(30);
+/// TCP holds input back only while the receive window is full, and no window is smaller than this.
+const WINDOW_BYTES_MIN: u32 = 16 << 10;
 
 /// Decides when the peer has been silent for one and a half times the keep alive. Time during which
 /// the broker does not read for its own reasons does not count. Source: MQTT 5, 3.1.2.10.
@@ -39,6 +41,16 @@ struct Stop {
     deadline: Duration,
     check_at: Duration,
     has_input: bool,
+    was_delayed: bool,
+    /// The bytes that were handled since `began`.
+    input_len: u32,
+}
+
+impl Stop {
+    /// Whether more of the client's earlier input may arrive after a silence.
+    fn may_be_held_back(&self) -> bool {
+        self.was_delayed && self.input_len >= WINDOW_BYTES_MIN
+    }
 }
 
 impl Liveness {
@@ -74,7 +86,10 @@ impl Liveness {
     pub(crate) fn awaits_input(&mut self, now: impl FnOnce() -> Duration) {
         if !std::mem::replace(&mut self.is_reading, true) {
             self.last_input = now();
-            self.stop.iter_mut().for_each(|it| it.has_input = true);
+            if let Some(stop) = &mut self.stop {
+                stop.has_input = true;
+                stop.check_at = stop.check_at.min(self.last_input + LAST_INPUT_PAUSE);
+            }
         }
     }
 
@@ -86,15 +101,25 @@ impl Liveness {
             deadline: now + LAST_INPUT_TIMEOUT,
             check_at: now + LAST_INPUT_PAUSE,
             has_input: false,
+            was_delayed: false,
+            input_len: 0,
         }));
     }
 
-    /// The broker has delayed input until `now`. A stopping connection waits for the whole timeout
-    /// again, because TCP may have held back more input meanwhile.
+    /// A stopping connection has handled `len` bytes since it was asked to stop.
+    pub(crate) fn set_last_input_len(&mut self, len: u32) {
+        if let Some(stop) = &mut self.stop {
+            stop.input_len = len;
+        }
+    }
+
+    /// The broker has delayed input until `now`, so the timeout of a stopping connection begins again.
+    /// If the input may have filled the receive window, a pause no longer ends the connection either.
     pub(crate) fn input_delayed(&mut self, now: Duration) {
         if let Some(stop) = &mut self.stop {
             stop.deadline = now.min(stop.began + LAST_INPUT_DELAY_MAX) + LAST_INPUT_TIMEOUT;
             stop.check_at = stop.deadline;
+            stop.was_delayed = true;
         }
     }
 
@@ -143,10 +168,16 @@ impl Liveness {
     /// Returns the reason if the connection must end.
     pub(super) fn handle_timeout(&mut self, now: Duration, is_writing: bool) -> Option<ReasonCode> {
         if let Some(stop) = self.stop.as_mut().filter(|it| it.check_at <= now) {
-            if now >= stop.deadline || self.is_reading && !stop.has_input {
+            let is_silent = self.is_reading && !stop.has_input;
+            if now >= stop.deadline || is_silent && !stop.may_be_held_back() {
                 return Some(stop.reason);
             }
-            (stop.check_at, stop.has_input) = (now + LAST_INPUT_PAUSE, false);
+            stop.has_input = false;
+            stop.check_at = if stop.may_be_held_back() {
+                stop.deadline
+            } else {
+                now + LAST_INPUT_PAUSE
+            };
         }
         if self.token_expires_at.is_some_and(|at| at <= now) {
             return Some(ReasonCode::MAXIMUM_CONNECT_TIME);

@@ -348,6 +348,20 @@ fn the_keep_alive_counts_only_while_the_broker_waits_for_the_client() {
 }
 
 #[test]
+fn after_a_delay_a_stopping_session_waits_for_more_input_only_if_the_window_may_have_been_full() {
+    for (len, expected_ms) in [(1_000, 102), (60_000, 590)] {
+        let session = &mut session(false);
+        session.liveness.stop(ReasonCode::SESSION_TAKEN_OVER, at(0));
+        session.liveness.input_arrived(at(0));
+        session.liveness.input_delayed(at(90));
+        session.liveness.awaits_input(|| at(100));
+        session.liveness.set_last_input_len(len);
+        let end_ms = (100..1_000).find(|ms| session.handle_timeout(at(*ms), false).is_some());
+        assert_eq!(end_ms, Some(expected_ms), "after {len} bytes");
+    }
+}
+
+#[test]
 fn a_taken_over_session_handles_its_last_input_and_sends_its_responses_first() {
     let session = &mut session(false);
     session.liveness.stop(ReasonCode::SESSION_TAKEN_OVER, at(0));
