@@ -27,6 +27,10 @@ const REACTION_TIME: Duration = Duration::from_secs(1);
 /// For how long a drain waits for the publishes of one client.
 const UNREAD_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// After a burst of this many bytes, a broker waits this long for more that TCP may have held back.
+const WINDOW_BYTES_MIN: usize = 16 << 10;
+const HELD_BACK_WAIT: Duration = Duration::from_millis(500);
+
 /// Drains one broker after the other until the faults end.
 pub(super) async fn run(run: Rc<Run>, time_max: Duration) {
     let mut admin = Configurer::new(Rc::clone(&run), NAME);
@@ -152,9 +156,25 @@ fn check(run: &Run, node: u8, since: Duration) {
 /// drain waits for a client whose publishes the broker has not read (`docs/operators/operations.md`).
 fn unread_until(history: &MqttHistory, connection: usize, since: Duration) -> Duration {
     let messages = history.messages.iter();
+    let own = Vec::from_iter(messages.filter(|it| it.origin == Origin::Publish(connection)));
+    let sent_len = |from: Duration| -> usize {
+        let burst = own
+            .iter()
+            .filter(|it| (from..from + HELD_BACK_WAIT).contains(&it.sent));
+        burst.map(|it| it.payload.len()).sum()
+    };
+    let may_fill_window = own.iter().any(|it| sent_len(it.sent) >= WINDOW_BYTES_MIN);
+    let gap_max = if may_fill_window {
+        HELD_BACK_WAIT
+    } else {
+        Duration::ZERO
+    };
     let mut until = since;
-    for message in messages.filter(|it| it.origin == Origin::Publish(connection)) {
-        if let Some((_, committed)) = message.committed.filter(|_| message.sent <= until) {
+    for message in own {
+        if let Some((_, committed)) = message
+            .committed
+            .filter(|_| message.sent <= until + gap_max)
+        {
             until = until.max(committed + OBSERVE_INTERVAL);
         }
     }
