@@ -149,11 +149,15 @@ impl Group {
         let (owners, joined) = (self.check_owners()?, self.joined.borrow());
         // The group is downgraded when its last member with the consumer protocol is gone.
         let is_classic = joined.values().all(|member| member.is_classic);
+        // These settings forbid that, and changing them back converts no group.
+        let limits = ["group.consumer.migration.policy", "group.max.size"]
+            .map(|key| (key, joined.len() as u64));
+        let may_stay_consumer_group = self.run.is_limited(Duration::ZERO, &limits);
         match (described.error_code, described.group_state.as_str()) {
             (code, _) if is_classic && code == ResponseError::GroupIdNotFound.code() => {
                 return Ok(());
             }
-            (0, "Stable") if !is_classic => {}
+            (0, "Stable") if !is_classic || may_stay_consumer_group => {}
             (code, state) => {
                 return Err(format!(
                     "ConsumerGroupDescribe returns error {code} and the state {state:?}; all \
