@@ -242,7 +242,8 @@ impl Deletable {
             || cluster
                 .latest_metadata()
                 .is_some_and(|it| it.brokers().count() == 1);
-        let ahead_ms = ahead[ahead.len().saturating_sub(if is_alone { 1 } else { 2 })];
+        // A record that has expired by the true time is not young, even if most clocks are behind.
+        let ahead_ms = ahead[ahead.len().saturating_sub(if is_alone { 1 } else { 2 })].max(0);
         // Any broker may have given an MQTT message its timestamp.
         let behind_ms = (1..=run.plan.brokers)
             .map(|node| -errors(node).0)
