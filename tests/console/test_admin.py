@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 
 import pytest
 
@@ -211,7 +212,7 @@ def test_a_change_of_one_rule_or_bridge_keeps_the_others(tab, brokers):
     tab.save("admin-add-bridge")
     tab.enter(options="out=plant/#\nlocal.user=admin")
     tab.submit()
-    tab.rows(lambda rows: [row[:2] for row in rows] == [["old", "Not connected"], ["cloud", "Not connected"]])
+    tab.rows(lambda rows: [row[0] for row in rows if re.match("Not connected.*connection refused", row[1])] == ["old", "cloud"])
     tab.save("admin-bridges")
     for name, rest in [("old", "cloud mqtt://127.0.0.1:1 out=plant/# local.user=admin"), ("cloud", "")]:
         tab.enter(f"[title='Delete {name}']", confirm=name)
