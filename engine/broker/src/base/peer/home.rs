@@ -80,15 +80,15 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
         reconnect,
         routing,
     } = wanted;
-    let dial_directly = async |is_suspect: bool| {
-        let dialed = dial(&runtime, &me, &address, Some(node), DIAL_LIMIT.get()).await?;
+    let dial_directly = async |address: &str, is_suspect: bool| {
+        let dialed = dial(&runtime, &me, address, Some(node), DIAL_LIMIT.get()).await?;
         if !is_suspect {
             return Ok(dialed);
         }
         // A link with a wrong MTU passes the handshake and loses the requests.
         let confirmed = confirm(&runtime, &me, dialed, node).await;
         confirmed.ok_or_else(|| PeerError::Unreachable {
-            address: address.clone(),
+            address: address.to_owned(),
             reason: NetError::TimedOut,
         })
     };
@@ -98,11 +98,11 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
             runtime.sleep(left).await;
         }
         let is_suspect = routing.is_some() && reconnect.0.lock().has_stalled;
-        let error = match dial_directly(is_suspect).await {
+        let error = match dial_directly(&address, is_suspect).await {
             Err(error @ PeerError::Unreachable { .. }) => error,
             other => return other,
         };
-        let Some(routing) = routing else {
+        let Some(routing) = &routing else {
             return Err(error);
         };
         let Some((relay, address)) = routing.relay_for(node) else {
@@ -127,11 +127,17 @@ async fn link(runtime: Runtime, me: Identity, wanted: ConnectRequest) {
     };
     let created = runtime.mono();
     spawn_keepalive(&runtime, Arc::clone(&wire));
-    if wire.relay.get().is_some() {
+    if let Some(routing) = routing.filter(|_| wire.relay.get().is_some()) {
         let direct = async {
-            runtime.sleep(DIRECT_RETRY_INTERVAL).await;
-            while dial_directly(true).await.is_err() {
+            // The direct attempt may have failed only because its address was outdated.
+            'relayed: loop {
                 runtime.sleep(DIRECT_RETRY_INTERVAL).await;
+                for address in routing.addresses_of(node) {
+                    if dial_directly(&address, true).await.is_ok() {
+                        routing.prefer_address(node, &address);
+                        break 'relayed;
+                    }
+                }
             }
             runtime.mark("peer.direct-again");
             wire.end(wire.broken(CloseReason::DirectAgain));

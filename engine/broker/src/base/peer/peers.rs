@@ -61,6 +61,24 @@ impl Routing {
         (is_third && self.metadata.state().is_unfenced(to)).then_some((controller, address))
     }
 
+    /// The addresses at which `to` may be now. A node that has moved may be at either.
+    pub(super) fn addresses_of(&self, to: BrokerId) -> Vec<String> {
+        let nodes = self.direct.nodes.lock();
+        let known = nodes.get(&to).into_iter();
+        let addresses =
+            known.flat_map(|node| [&node.address].into_iter().chain(&node.alternate_address));
+        addresses.cloned().collect()
+    }
+
+    /// Makes all pools use `address`, one of [`Self::addresses_of`], at which `to` has responded.
+    pub(super) fn prefer_address(&self, to: BrokerId, address: &str) {
+        if let Some(node) = self.direct.nodes.lock().get_mut(&to)
+            && node.alternate_address.as_deref() == Some(address)
+        {
+            node.switch_address();
+        }
+    }
+
     /// Records that `wire`, a connection to `to`, passes through a third node.
     pub(super) fn add_relayed(&self, to: BrokerId, wire: &Arc<Wire>) {
         let mut relayed = self.direct.relayed.lock();
