@@ -150,7 +150,7 @@ impl MqttFrontend {
                 let last =
                     last_disconnect.map(|it| format!(" Its last disconnect: {}.", it.reason));
                 let why = format!("No session has this client id.{}", last.unwrap_or_default());
-                BrowseError::NotFound(why.into())
+                BrowseError::NotFound(why)
             } else {
                 BrowseError::Unavailable(
                     "A broker that may hold the MQTT session is unavailable. Try again.".into(),
