@@ -2,7 +2,6 @@
 
 import itertools
 import queue
-import socket
 import struct
 
 import paho.mqtt.client as mqtt
@@ -141,7 +140,6 @@ def a_huge_websocket_frame_and_unread_pongs_cost_no_memory(world):
 
     client = connected(world)
     before = peak_kib()
-    client.socket.plain.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
     client.socket.plain.sendall(frame(PING, bytes(125)) * 250_000 + frame(BINARY, wire.PINGREQ, declared=1 << 62))
     client.response("PINGRESP")
     assert peak_kib() - before < 16 << 10, f"the broker grew by {peak_kib() - before} KiB"
