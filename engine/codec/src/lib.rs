@@ -10,6 +10,7 @@ mod collections;
 mod field;
 mod input;
 mod level_types;
+mod link_types;
 mod macros;
 mod output;
 mod remote_types;

@@ -144,11 +144,7 @@ impl FromStr for BridgeDefinition {
         let mut words = text.split_whitespace();
         let name = words.next().unwrap_or_default().to_owned();
         let rule = "it comes first, and has 1 to 64 of a-z, A-Z, 0-9, '.', '_' and '-'";
-        require(
-            is_plain(&name) && name.len() <= NAME_BYTES_MAX,
-            "the name",
-            rule,
-        )?;
+        require(is_valid_name(&name), "the name", rule)?;
         let rule = "the name must be followed by mqtt://HOST:PORT or mqtts://HOST:PORT";
         let (address, has_tls) = words
             .next()
@@ -376,13 +372,23 @@ fn parse_url(url: &str) -> Option<(String, bool)> {
         ("mqtts", rest) => (rest, true, 8883),
         _ => return None,
     };
-    let (host, port) = match rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) {
+    Some((parse_address(rest, Some(default_port))?, has_tls))
+}
+
+/// Whether `name` can be that of a bridge or a link.
+pub(crate) fn is_valid_name(name: &str) -> bool {
+    is_plain(name) && name.len() <= NAME_BYTES_MAX
+}
+
+/// Returns `text` as `HOST:PORT`, if it is a valid address.
+pub(crate) fn parse_address(text: &str, default_port: Option<u16>) -> Option<String> {
+    let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
         Some((host, port)) => (host, port.parse::<u16>().ok()?),
-        None => (rest, default_port),
+        None => (text, default_port?),
     };
     let address = format!("{host}:{port}");
     (port > 0 && (is_plain(host) || address.parse::<std::net::SocketAddr>().is_ok()))
-        .then_some((address, has_tls))
+        .then_some(address)
 }
 
 fn is_plain(text: &str) -> bool {

@@ -54,6 +54,10 @@ tagged!(MetadataRecord {
     34 DeletionInputsReported { broker, inputs },
     35 ClockStepped { broker, step },
     36 ClockRestored { broker, clock },
+    37 LinkChanged { link },
+    38 LinkRemoved { id },
+    39 MirrorAdded { link, topic, source_id },
+    40 LinkProgressed { link, partitions },
     255 TestingMarker,
 });
 

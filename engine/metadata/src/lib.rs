@@ -12,6 +12,7 @@ mod changes;
 pub mod codec;
 mod grace_periods;
 mod leader_transfers;
+pub mod links;
 pub mod mapping;
 mod metadata;
 pub mod quotas;

@@ -24,6 +24,7 @@ use crate::state_machine::{
 mod brokers;
 mod cluster;
 mod level;
+mod links;
 mod memory;
 mod open;
 mod partitions;

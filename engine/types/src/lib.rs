@@ -15,6 +15,8 @@ mod fetch_result;
 mod ids;
 mod isr_change;
 mod knob;
+mod link;
+mod link_progress;
 mod log_end;
 mod memory_budget;
 mod memory_kind;
@@ -53,6 +55,10 @@ pub use ids::{
 };
 pub use isr_change::IsrChange;
 pub use knob::{Knob, KnobValue, override_knobs};
+pub use link::{
+    Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkSasl, LinkTls, NamePatterns,
+};
+pub use link_progress::{LinkProgress, PullProgress, PullStop, PushProgress, StoredProgress};
 pub use log_end::LogEndReport;
 pub use memory_budget::{Growth, MemoryBudget, MemoryUse, StateLimits};
 pub use memory_kind::{MemoryClass, MemoryKind};

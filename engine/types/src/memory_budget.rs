@@ -141,6 +141,7 @@ impl MemoryBudget {
             MemoryKind::KeyIndexCache => (5, 48 * MIB),
             MemoryKind::FetchSessions => (5, usize::MAX),
             MemoryKind::MqttCache => (2, usize::MAX),
+            MemoryKind::LoginCache => (5, usize::MAX),
             MemoryKind::MqttDisconnects => (1, 32 * MIB),
             MemoryKind::Retries => return self.limit / 500,
             MemoryKind::MqttPublishes | MemoryKind::MqttPresence => (1_000, usize::MAX),

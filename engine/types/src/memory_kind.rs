@@ -99,6 +99,7 @@ kinds! {
         MqttPresence "mqtt_presence_bytes" "Unpublished MQTT presence records",
         HttpResponses "http_unsent_bytes" "Unread HTTP responses",
         Audit "audit_queue_bytes" "Unwritten audit records",
+        Links "link_bytes" "Records that links are copying",
     }
     Caches {
         TailCache "tail_cache_bytes" "Cache of the newest batches",
@@ -112,6 +113,7 @@ kinds! {
         MqttDisconnects "mqtt_disconnect_bytes" "Last disconnects of MQTT clients",
         FetchSessions "fetch_session_bytes" "Fetch sessions",
         Retries "producer_retry_bytes" "Order of producers' retries",
+        LoginCache "login_cache_bytes" "Decisions of the login hook",
     }
 }
 

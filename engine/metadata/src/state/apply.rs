@@ -9,6 +9,7 @@ use super::MetadataState;
 use super::names::folded;
 use super::record::{ConfigChange, MetadataRecord, Topic};
 use super::remote::TokenState;
+use crate::links::Mirror;
 use crate::settings::{Configs, SettingValue};
 
 /// A record that is inconsistent with the state. A correct controller never writes one.
@@ -56,6 +57,9 @@ pub enum Inconsistent {
         /// The broker.
         broker: BrokerId,
     },
+    /// A change of a link that does not exist.
+    #[error("a link is changed, but does not exist")]
+    UnknownLink,
     /// Producer ids that were already allocated.
     #[error("producer ids from {first} are allocated twice")]
     ProducerIds {
@@ -253,6 +257,18 @@ impl MetadataState {
                 })
             }
             MetadataRecord::TiersReleased { topics } => self.remote.release(topics),
+            MetadataRecord::LinkChanged { link } => self.links.set(link),
+            MetadataRecord::LinkRemoved { id } => self.links.remove(*id),
+            &MetadataRecord::MirrorAdded {
+                link,
+                topic,
+                source_id,
+            } => {
+                self.apply_mirror(topic, Mirror { link, source_id })?;
+            }
+            MetadataRecord::LinkProgressed { link, partitions } => {
+                self.apply_progress(*link, partitions)?;
+            }
             MetadataRecord::BrokerRemoved { broker } => {
                 let unknown = Inconsistent::UnknownBroker { broker: *broker };
                 self.brokers.remove(broker).ok_or(unknown)?;
@@ -342,6 +358,7 @@ impl MetadataState {
         records.extend(self.quotas.records());
         records.extend(self.sealed.records());
         records.extend(self.remote.records());
+        records.extend(self.links.records());
         records.extend(
             self.rebalance
                 .clone()
@@ -427,6 +444,7 @@ impl MetadataState {
         Arc::make_mut(&mut self.replication_targets).remove_topic(id);
         self.sealed.remove_topic(id);
         self.remote.remove_topic(&topic);
+        self.links.remove_topic(id);
         Ok(())
     }
 

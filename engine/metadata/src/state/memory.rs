@@ -16,6 +16,7 @@ const TOPIC_BYTES: usize = 2_048;
 const PARTITION_BYTES: usize = 384;
 const REPLICA_BYTES: usize = 4_096;
 const SEGMENT_BYTES: usize = 128;
+const LINK_PROGRESS_BYTES: usize = 384;
 const SETTING_BYTES: usize = 192;
 const ENTRY_BYTES: usize = 512;
 const CREDENTIAL_BYTES: usize = 1_536;
@@ -57,6 +58,7 @@ impl MetadataState {
         let acls = self.acls.iter().map(|acl| acl_bytes(acl));
         let quotas = self.quotas.iter().map(|(entity, _)| quota_bytes(entity));
         *bytes.entry(&cluster).or_default() += users.chain(acls).chain(quotas).sum::<usize>();
+        *bytes.entry(&cluster).or_default() += self.links.progress_count() * LINK_PROGRESS_BYTES;
 
         let mut usage = FairUsage::new(MemoryKind::Metadata.resource());
         for (owner, bytes) in bytes {

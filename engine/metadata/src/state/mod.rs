@@ -16,6 +16,7 @@ mod group_configs;
 mod invariants;
 mod leaderless;
 mod level;
+mod links;
 mod memory;
 mod missing_directory;
 mod names;
@@ -43,6 +44,7 @@ use highwater_types::{
 use crate::Users;
 use crate::acl::Acls;
 use crate::grace_periods::GracePeriods;
+use crate::links::Links;
 use crate::mapping::Mapping;
 use crate::quotas::Quotas;
 use crate::rebalance::{Rebalance, ReplicationTargets};
@@ -117,6 +119,7 @@ pub struct MetadataState {
     /// Stored separately from the partitions, which are copied on every change to their topic.
     sealed: Sealed,
     remote: remote::RemoteState,
+    links: Links,
     pub(crate) rebalance: Option<Arc<Rebalance>>,
     pub(crate) replication_targets: Arc<ReplicationTargets>,
     pub(crate) decommissioned: BTreeSet<BrokerId>,

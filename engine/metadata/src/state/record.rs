@@ -6,8 +6,8 @@ use std::sync::Arc;
 use highwater_sasl::MockKey;
 use highwater_types::{
     BackupState, BrokerClock, BrokerId, ClockStep, ClusterLevel, DeletionInputs, DiskProblem,
-    Endpoint, LevelRange, Offset, Principal, Release, SealedSegment, StoreToken, Tier, TopicId,
-    TopicIdPartition,
+    Endpoint, LevelRange, Link, LinkId, Offset, Principal, Release, SealedSegment, StoreToken,
+    StoredProgress, Tier, TopicId, TopicIdPartition,
 };
 
 use super::PartitionState;
@@ -258,6 +258,32 @@ pub enum MetadataRecord {
         /// The credential, and the end of its connections.
         period: GracePeriod,
     },
+    /// A link was added or replaced, or has reached the other cluster for the first time.
+    LinkChanged {
+        /// The link, whole.
+        link: Arc<Link>,
+    },
+    /// A link was removed or promoted. Its mirrored topics are writable from now on.
+    LinkRemoved {
+        /// The link.
+        id: LinkId,
+    },
+    /// A pull link fills a topic from now on.
+    MirrorAdded {
+        /// The link.
+        link: LinkId,
+        /// The local topic.
+        topic: TopicId,
+        /// See [`crate::links::Mirror::source_id`].
+        source_id: TopicId,
+    },
+    /// A leader has stored the progress of a link in some of its partitions.
+    LinkProgressed {
+        /// The link.
+        link: LinkId,
+        /// Each replaces what was stored.
+        partitions: Vec<(TopicIdPartition, StoredProgress)>,
+    },
 }
 
 impl MetadataRecord {
@@ -273,6 +299,9 @@ impl MetadataRecord {
             | Self::GroupConfigured { .. }
             | Self::QuotasChanged { .. }
             | Self::BrokerConfigured { .. }
+            | Self::LinkChanged { .. }
+            | Self::LinkRemoved { .. }
+            | Self::MirrorAdded { .. }
             | Self::MappingChanged { .. } => true,
             Self::AclChanged { .. } | Self::CredentialChanged { .. } => true,
             Self::BrokerRegistered { .. }
@@ -300,6 +329,7 @@ impl MetadataRecord {
             | Self::BackupVerified { .. }
             | Self::StoreTokenChanged { .. }
             | Self::TiersReleased { .. }
+            | Self::LinkProgressed { .. }
             | Self::SegmentsSealed { .. } => false,
         }
     }

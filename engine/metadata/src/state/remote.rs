@@ -264,12 +264,13 @@ impl MetadataState {
         }
     }
 
-    /// The snapshot for a backup: without secret settings, tiers, backups and sealed segments.
+    /// The snapshot for a backup: without secret settings, links, tiers, backups and sealed segments.
     #[must_use]
     pub fn to_backup_snapshot(&self) -> Bytes {
         let mut state = Self {
             remote: RemoteState::default(),
             sealed: super::Sealed::default(),
+            links: super::Links::default(),
             ..self.clone()
         };
         for configs in state

@@ -131,6 +131,10 @@ impl MetadataPublisher {
             | MetadataRecord::StoreTokenChanged { .. }
             | MetadataRecord::ReplicationTargetsChanged { .. }
             | MetadataRecord::TiersReleased { .. }
+            | MetadataRecord::LinkChanged { .. }
+            | MetadataRecord::LinkRemoved { .. }
+            | MetadataRecord::MirrorAdded { .. }
+            | MetadataRecord::LinkProgressed { .. }
             | MetadataRecord::BackupsChanged { .. } => {}
         }
         self.no_effect_log.log_record(&ctx.runtime, record);

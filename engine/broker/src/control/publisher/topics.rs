@@ -133,6 +133,10 @@ impl MetadataPublisher {
             | MetadataRecord::StoreTokenChanged { .. }
             | MetadataRecord::ReplicationTargetsChanged { .. }
             | MetadataRecord::TiersReleased { .. }
+            | MetadataRecord::LinkChanged { .. }
+            | MetadataRecord::LinkRemoved { .. }
+            | MetadataRecord::MirrorAdded { .. }
+            | MetadataRecord::LinkProgressed { .. }
             | MetadataRecord::BackupsChanged { .. } => {}
         }
     }

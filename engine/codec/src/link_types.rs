@@ -1,0 +1,92 @@
+//! The encodings of links and their progress.
+
+use std::collections::BTreeMap;
+
+use highwater_types::{
+    LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkProgress, LinkSasl,
+    LinkTls, NamePatterns, Offset, PullProgress, PullStop, PushProgress, Secret, StoredProgress,
+};
+
+use crate::{converted, fields, tagged};
+
+converted!(LinkId, u64, |id| id.0, |id| Some(Self(*id)));
+converted!(
+    NamePatterns,
+    Vec<String>,
+    |patterns| patterns.0.clone(),
+    |patterns| Some(Self(patterns.clone()))
+);
+converted!(Secret, String, |secret| secret.expose().clone(), |text| {
+    Some(Self::new(text.clone()))
+});
+
+fields!(Link {
+    id: LinkId,
+    definition: LinkDefinition,
+    remote_cluster_id: Option<String>,
+});
+
+fields!(LinkDefinition {
+    name: String,
+    bootstrap: Vec<String>,
+    topics: NamePatterns,
+    direction: LinkDirection,
+    bytes_per_s_max: Option<u64>,
+    login: LinkLogin,
+});
+
+tagged!(LinkDirection {
+    1 Push { prefix, codec },
+    2 Pull { groups, follows_settings, follows_deletions },
+});
+
+fields!(LinkLogin {
+    tls: Option<LinkTls>,
+    sasl: Option<LinkSasl>,
+});
+
+fields!(LinkTls {
+    ca: Option<String>,
+    certificate: Option<String>,
+    key: Option<Secret>,
+    verifies_host_name: bool,
+});
+
+fields!(LinkSasl {
+    mechanism: String,
+    user: String,
+    password: Secret,
+});
+
+fields!(StoredProgress {
+    leader_epoch: LeaderEpoch,
+    sequence: u64,
+    progress: LinkProgress,
+});
+
+tagged!(LinkProgress {
+    1 Push(progress),
+    2 Pull(progress),
+});
+
+fields!(PushProgress {
+    position: Offset,
+    last_epoch: Option<LeaderEpoch>,
+    acknowledged: BTreeMap<u32, Offset>,
+    remote_partition_count: u32,
+    missed_count: u64,
+    skipped_count: u64,
+});
+
+fields!(PullProgress {
+    source_epochs: Vec<(LeaderEpoch, Offset)>,
+    missed_count: u64,
+    counted_end: Offset,
+    stop: Option<PullStop>,
+});
+
+tagged!(PullStop {
+    1 Truncated { offset },
+    2 Recreated,
+    3 HasOwnRecords,
+});

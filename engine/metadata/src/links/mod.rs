@@ -1,0 +1,147 @@
+//! The links to other clusters, their mirrored topics and their progress (ADR 57).
+
+mod definition;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_types::{Link, LinkId, StoredProgress, TopicId, TopicIdPartition};
+
+use crate::MetadataRecord;
+
+pub(crate) use definition::{LINKS_MAX, changed_link};
+pub use definition::{LinkError, check_definition};
+
+/// A topic that a pull link fills. It is read-only for clients until the link is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mirror {
+    /// The link.
+    pub link: LinkId,
+    /// The topic's id at the source; [`TopicId::NONE`] if the source has no topic ids.
+    pub source_id: TopicId,
+}
+
+/// By topic, so that a commit copies only the topics that it changes.
+type Progress = BTreeMap<TopicId, Arc<BTreeMap<u32, StoredProgress>>>;
+
+/// All links of the cluster. Cheap to clone.
+///
+/// # Invariants
+/// Every mirror and every progress belongs to an existing link and an existing topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Links {
+    links: BTreeMap<LinkId, Arc<Link>>,
+    mirrors: Arc<BTreeMap<TopicId, Mirror>>,
+    progress: BTreeMap<LinkId, Arc<Progress>>,
+}
+
+impl Links {
+    /// Every link, in the order of their ids.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Link>> {
+        self.links.values()
+    }
+
+    /// The link with this id.
+    #[must_use]
+    pub fn get(&self, id: LinkId) -> Option<&Arc<Link>> {
+        self.links.get(&id)
+    }
+
+    /// The link with this name.
+    #[must_use]
+    pub fn named(&self, name: &str) -> Option<&Arc<Link>> {
+        self.iter().find(|link| link.definition.name == name)
+    }
+
+    /// How `topic` is mirrored; `None` for a writable topic.
+    #[must_use]
+    pub fn mirror(&self, topic: TopicId) -> Option<Mirror> {
+        self.mirrors.get(&topic).copied()
+    }
+
+    /// The topics that `link` mirrors.
+    pub fn mirrors_of(&self, link: LinkId) -> impl Iterator<Item = (TopicId, Mirror)> {
+        let all = self.mirrors.iter().map(|(topic, mirror)| (*topic, *mirror));
+        all.filter(move |(_, mirror)| mirror.link == link)
+    }
+
+    /// What a leader of `partition` has last stored for `link`.
+    #[must_use]
+    pub fn progress(&self, link: LinkId, partition: TopicIdPartition) -> Option<&StoredProgress> {
+        let topic = self.progress.get(&link)?.get(&partition.topic)?;
+        topic.get(&partition.partition)
+    }
+
+    pub(crate) fn set(&mut self, link: &Arc<Link>) {
+        self.links.insert(link.id, Arc::clone(link));
+    }
+
+    pub(crate) fn remove(&mut self, id: LinkId) {
+        self.links.remove(&id);
+        self.progress.remove(&id);
+        Arc::make_mut(&mut self.mirrors).retain(|_, mirror| mirror.link != id);
+    }
+
+    /// Also drops what a push link has stored for the topic, which is not pushed while it is mirrored.
+    pub(crate) fn add_mirror(&mut self, topic: TopicId, mirror: Mirror) {
+        self.remove_topic(topic);
+        Arc::make_mut(&mut self.mirrors).insert(topic, mirror);
+    }
+
+    pub(crate) fn set_progress(
+        &mut self,
+        link: LinkId,
+        key: TopicIdPartition,
+        new: &StoredProgress,
+    ) {
+        let topics = Arc::make_mut(self.progress.entry(link).or_default());
+        Arc::make_mut(topics.entry(key.topic).or_default()).insert(key.partition, new.clone());
+    }
+
+    pub(crate) fn remove_topic(&mut self, topic: TopicId) {
+        if self.mirrors.contains_key(&topic) {
+            Arc::make_mut(&mut self.mirrors).remove(&topic);
+        }
+        for topics in self.progress.values_mut() {
+            if topics.contains_key(&topic) {
+                Arc::make_mut(topics).remove(&topic);
+            }
+        }
+        self.progress.retain(|_, topics| !topics.is_empty());
+    }
+
+    /// The number of partitions with stored progress, over all links.
+    pub(crate) fn progress_count(&self) -> usize {
+        let topics = self.progress.values().flat_map(|topics| topics.values());
+        topics.map(|partitions| partitions.len()).sum()
+    }
+
+    /// The records for a snapshot. They follow those of the topics.
+    pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        let links = self.iter().cloned();
+        let links = links.map(|link| MetadataRecord::LinkChanged { link });
+        let mirrors = self
+            .mirrors
+            .iter()
+            .map(|(topic, mirror)| MetadataRecord::MirrorAdded {
+                link: mirror.link,
+                topic: *topic,
+                source_id: mirror.source_id,
+            });
+        let progress = self.progress.iter().map(|(link, topics)| {
+            let partitions = topics.iter().flat_map(|(topic, partitions)| {
+                let key = |index| TopicIdPartition::new(*topic, index);
+                partitions
+                    .iter()
+                    .map(move |(index, stored)| (key(*index), stored.clone()))
+            });
+            MetadataRecord::LinkProgressed {
+                link: *link,
+                partitions: partitions.collect(),
+            }
+        });
+        links.chain(mirrors).chain(progress)
+    }
+}

@@ -1,0 +1,113 @@
+//! Decides and applies the changes of links (ADR 57).
+
+use std::sync::Arc;
+
+use highwater_types::{
+    Link, LinkDefinition, LinkId, LinkProgress, StoredProgress, TopicId, TopicIdPartition,
+};
+
+use super::{Inconsistent, MetadataRecord, MetadataState, Topic};
+use crate::links::{LINKS_MAX, LinkError, Links, Mirror, changed_link, check_definition};
+
+impl MetadataState {
+    /// The links to other clusters.
+    #[must_use]
+    pub fn links(&self) -> &Links {
+        &self.links
+    }
+
+    /// The local topics that `link` pushes or mirrors, sorted by name.
+    pub fn linked_topics<'a>(&'a self, link: &'a Link) -> impl Iterator<Item = &'a Arc<Topic>> {
+        self.topics().filter(|topic| self.is_linked(link, topic))
+    }
+
+    /// Whether `link` pushes or mirrors `topic`. A mirrored topic is never pushed, so that pull links
+    /// and push links cannot form a loop together.
+    #[must_use]
+    pub fn is_linked(&self, link: &Link, topic: &Topic) -> bool {
+        let definition = &link.definition;
+        match self.links.mirror(topic.id) {
+            Some(mirror) => mirror.link == link.id,
+            None => {
+                definition.is_push() && !topic.internal && definition.selects_topic(&topic.name)
+            }
+        }
+    }
+
+    /// Whether `new` may be stored for `link`: it is from the current leader of the partition, and is
+    /// later than what that leader has stored.
+    #[must_use]
+    pub fn accepts_progress(
+        &self,
+        link: LinkId,
+        key: TopicIdPartition,
+        new: &StoredProgress,
+    ) -> bool {
+        let (Some(link), Some((topic, partition))) =
+            (self.links.get(link), self.topic_and_partition(key))
+        else {
+            return false;
+        };
+        let version = |stored: &StoredProgress| (stored.leader_epoch, stored.sequence);
+        let old = self.links.progress(link.id, key);
+        self.is_linked(link, topic)
+            && link.definition.is_push() == matches!(new.progress, LinkProgress::Push(_))
+            && new.leader_epoch == partition.leader_epoch
+            && old.is_none_or(|old| version(old) < version(new))
+    }
+
+    /// The record of [`crate::Metadata::put_link`]. `new_id` is used if the name is new.
+    pub(crate) fn put_link(
+        &self,
+        new_id: LinkId,
+        definition: &LinkDefinition,
+        remote_cluster_id: Option<&str>,
+        replaces: bool,
+    ) -> Result<MetadataRecord, LinkError> {
+        check_definition(definition)?;
+        if remote_cluster_id == Some(self.cluster_id()) {
+            return Err(LinkError::OwnCluster);
+        }
+        let old = self.links.named(&definition.name);
+        match old {
+            Some(_) if !replaces => return Err(LinkError::Exists(definition.name.clone())),
+            None if self.links.iter().count() >= LINKS_MAX => return Err(LinkError::TooMany),
+            None if self.links.get(new_id).is_some() => return Err(LinkError::Changed),
+            _ => {}
+        }
+        let link = changed_link(old.map(|old| &**old), new_id, definition, remote_cluster_id)?;
+        Ok(MetadataRecord::LinkChanged {
+            link: Arc::new(link),
+        })
+    }
+
+    pub(super) fn apply_mirror(
+        &mut self,
+        topic: TopicId,
+        mirror: Mirror,
+    ) -> Result<(), Inconsistent> {
+        self.links
+            .get(mirror.link)
+            .ok_or(Inconsistent::UnknownLink)?;
+        self.topic_by_id(topic)
+            .ok_or(Inconsistent::UnknownTopic { id: topic })?;
+        self.links.add_mirror(topic, mirror);
+        Ok(())
+    }
+
+    pub(super) fn apply_progress(
+        &mut self,
+        link: LinkId,
+        partitions: &[(TopicIdPartition, StoredProgress)],
+    ) -> Result<(), Inconsistent> {
+        self.links.get(link).ok_or(Inconsistent::UnknownLink)?;
+        for (key, _) in partitions {
+            self.partition_by_id(*key)
+                .ok_or(Inconsistent::UnknownTopic { id: key.topic })?;
+        }
+        for (key, stored) in partitions {
+            self.links.set_progress(link, *key, stored);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! What the metadata stores for each partition of a link (ADR 57).
+
+use std::collections::BTreeMap;
+
+use crate::{LeaderEpoch, Offset};
+
+/// The progress of one partition, with the version that orders the writes of its leaders.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredProgress {
+    /// The epoch of the local leader that stored it.
+    pub leader_epoch: LeaderEpoch,
+    /// Increases with each write of that leader.
+    pub sequence: u64,
+    /// The progress.
+    pub progress: LinkProgress,
+}
+
+/// The progress of one partition. The variant is that of the link's direction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LinkProgress {
+    /// Of a partition that is pushed.
+    Push(PushProgress),
+    /// Of a mirrored partition.
+    Pull(PullProgress),
+}
+
+/// Where the next leader of a pushed partition continues.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PushProgress {
+    /// Every record below it was acknowledged by the other cluster, or is counted here.
+    pub position: Offset,
+    /// The leader epoch of the record before `position`, to detect that this log has lost it.
+    pub last_epoch: Option<LeaderEpoch>,
+    /// By remote partition: the local offset, above `position`, below which all records for that
+    /// partition were acknowledged.
+    pub acknowledged: BTreeMap<u32, Offset>,
+    /// The remote partition count to which `acknowledged` refers.
+    pub remote_partition_count: u32,
+    /// The offsets that were deleted here before they were sent.
+    pub missed_count: u64,
+    /// The rejected records that the operator has skipped.
+    pub skipped_count: u64,
+}
+
+/// What the leader of a mirrored partition needs besides its log, whose end is the position.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PullProgress {
+    /// The source's latest leader epochs, each with the first offset that was copied from it, oldest
+    /// first. An entry is stored before that offset is appended (KIP-320).
+    pub source_epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The offsets that the source deleted before they were copied.
+    pub missed_count: u64,
+    /// Deleted offsets below this one were counted, or preceded the link.
+    pub counted_end: Offset,
+    /// Set once the partition no longer continues the source's log.
+    pub stop: Option<PullStop>,
+}
+
+/// Why a mirrored partition has stopped for good. The operator deletes the topic here, or promotes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PullStop {
+    /// The source has lost records that were copied.
+    Truncated {
+        /// The offset from which the two logs may differ.
+        offset: Offset,
+    },
+    /// The source's topic was deleted and created again.
+    Recreated,
+    /// The local partition has records that are not from the source.
+    HasOwnRecords,
+}
