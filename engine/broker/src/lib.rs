@@ -88,10 +88,13 @@ pub use clients::connections::{
     CertificateCheck, ClientConnection, ClientInfo, CloseReason, Connections, Cursor, Revocations,
     StoredLogin,
 };
-pub use clients::quotas::{ClientQuotas, QuotaClient, StateQuota, Throttle, WritePriority};
+pub use clients::quotas::{
+    ClientQuotas, QuotaClient, Rate, StateQuota, Throttle, TokenBucket, WritePriority,
+};
 pub use control::controller::quorum_change::{
     QuorumChangeError, change_quorum, demote_second_voter,
 };
+pub use control::controller::requests::commit_rejection;
 pub use control::controller_client::ControllerCallError;
 pub use replicas::key_index::{DIR as KEY_INDEX_DIR, KeyFilter, KeyMatch};
 pub use replicas::logs::start_report::{OfflinePartition, RecoveredPartition, StartReport};

@@ -15,6 +15,7 @@ pub mod peer;
 
 pub use highwater_frontend_kafka::{RequestSpawner, RequestTask};
 pub use highwater_frontend_mqtt::{BridgeDialer, Dialed};
+pub use highwater_link::{Dialer, Links};
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -48,6 +49,7 @@ pub struct Server {
     quotas: Arc<ClientQuotas>,
     kafka: Arc<KafkaFrontend>,
     mqtt: Arc<MqttFrontend>,
+    links: Arc<Links>,
     /// Kept alive here: the core refers to it weakly.
     _reporter: Arc<Reporter>,
     health: Arc<health::Monitor>,
@@ -93,10 +95,12 @@ impl Server {
             Arc::clone(&security),
             Arc::clone(&quotas),
         );
+        let links = Links::new(&broker);
         let reporter = Reporter::new(&broker, &kafka, &mqtt);
         let health = health::Monitor::new(&broker, &kafka, &mqtt);
         reporter.add_handlers(startup.handlers());
         health.add_handlers(startup.handlers());
+        links.add_handlers(startup.handlers());
         startup.schedule(&reporter, Reporter::tick);
         let frontends: [Arc<dyn Frontend>; 2] = [kafka.clone(), mqtt.clone()];
         let report = unless_rejected(&broker, startup.run(&frontends, on_registered)).await?;
@@ -112,6 +116,7 @@ impl Server {
                 quotas,
                 kafka,
                 mqtt,
+                links,
                 _reporter: reporter,
                 health,
                 topic_appends: Arc::default(),
@@ -128,6 +133,11 @@ impl Server {
     /// Logins and authorization.
     pub fn security(&self) -> &Arc<Security> {
         &self.security
+    }
+
+    /// The links to other clusters.
+    pub fn links(&self) -> &Arc<Links> {
+        &self.links
     }
 
     /// The MQTT front end's counters.
@@ -166,6 +176,7 @@ impl Server {
     async fn accept(self, listeners: Vec<(Arc<settings::Listener>, Listener)>) {
         let runtime = self.broker.runtime();
         let hub = Hub::new(&self.mqtt);
+        self.links.start();
         let accept =
             |listener: (Arc<settings::Listener>, Listener)| -> LocalBoxFuture<'static, ()> {
                 match listener.0.protocol {
@@ -192,12 +203,13 @@ impl Server {
         Box::pin(self.mqtt.move_clients())
     }
 
-    /// Disconnects the MQTT clients, publishes their wills and flushes the audit log. The broker
+    /// Disconnects the MQTT clients, publishes their wills, stops the links and flushes the audit log. The broker
     /// keeps running. Before
     /// stopping a whole cluster, drain every broker: a will needs the others to be committed.
     pub fn drain(&self) -> LocalBoxFuture<'_, ()> {
         Box::pin(async {
             self.mqtt.drain().await;
+            self.links.drain().await;
             self.security.audit().flush().await;
         })
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use highwater_broker::{Security, access};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
 use highwater_protocol_admin::health::DescribeHealth;
-use highwater_protocol_admin::{self as admin, ADMIN_API_KEY, AccessQuery, Authorization};
+use highwater_protocol_admin::{self as admin, ADMIN_API_KEY, AccessQuery, Authorization, links};
 use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
 
 use crate::KafkaFrontend;
@@ -73,6 +73,11 @@ async fn respond(
         admin::CheckRecords::KEY => {
             return Ok(Box::new(check_records(frontend, caller, request).await?));
         }
+        links::DescribeLinks::KEY => require(Operation::Describe)?,
+        links::AddLink::KEY
+        | links::RemoveLink::KEY
+        | links::PromoteLink::KEY
+        | links::SkipLinkRecord::KEY => require(Operation::Alter)?,
         admin::DescribeUpgrade::KEY => require(Operation::Describe)?,
         admin::ListClients::KEY => require(Operation::Describe)?,
         admin::DisconnectClients::KEY => require(Operation::Alter)?,

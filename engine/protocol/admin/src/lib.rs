@@ -11,6 +11,7 @@
 
 mod clients;
 pub mod health;
+pub mod links;
 mod requests;
 
 use bytes::Bytes;

@@ -6,7 +6,7 @@
 //!  accept loop --------------> AddressLimits ------'
 //! ```
 //! Usage is recorded after the fact, so a request of any size succeeds and leaves a debt, for which
-//! its connection pauses. Replication throttles use the same [`TokenBucket`].
+//! its connection pauses. Replication throttles and links use the same [`TokenBucket`].
 
 mod address_limits;
 mod buckets;
@@ -19,4 +19,4 @@ pub(crate) use address_limits::{AddressLimits, Admission};
 pub use client_quotas::{ClientQuotas, QuotaClient};
 pub use state_quota::{StateQuota, WritePriority};
 pub use throttle::Throttle;
-pub(crate) use token_bucket::{Rate, TokenBucket};
+pub use token_bucket::{Rate, TokenBucket};

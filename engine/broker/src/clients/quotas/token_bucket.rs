@@ -6,7 +6,7 @@ const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 /// A limit on the average rate of bytes or connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rate {
+pub struct Rate {
     /// At least 1.
     per_second: u64,
     /// For how long unused tokens accumulate.
@@ -15,7 +15,7 @@ pub(crate) struct Rate {
 
 impl Rate {
     /// A rate of 0 counts as 1, so that every debt is repaid at some time.
-    pub(crate) fn new(per_second: u64, burst: Duration) -> Self {
+    pub fn new(per_second: u64, burst: Duration) -> Self {
         let per_second = per_second.max(1);
         Self { per_second, burst }
     }
@@ -32,7 +32,7 @@ impl Rate {
 
 /// Tracks usage against a [`Rate`]. A new bucket is full.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TokenBucket {
+pub struct TokenBucket {
     rate: Rate,
     /// The tokens that were missing at `at`, in billionths. What exceeds the capacity is debt.
     used: u128,
@@ -43,7 +43,8 @@ pub(crate) struct TokenBucket {
 }
 
 impl TokenBucket {
-    pub(crate) fn new(rate: Rate) -> Self {
+    /// A full bucket.
+    pub fn new(rate: Rate) -> Self {
         Self {
             rate,
             used: 0,
@@ -54,7 +55,7 @@ impl TokenBucket {
 
     /// Changes the rate from `now` on. A debt remains, but usage that the old rate allowed does not
     /// become debt.
-    pub(crate) fn set_rate(&mut self, rate: Rate, now: Duration) {
+    pub fn set_rate(&mut self, rate: Rate, now: Duration) {
         self.take(0, now);
         let (old, new) = (self.rate.capacity(), rate.capacity());
         let excess = self.used.min(old).saturating_sub(new);
@@ -65,7 +66,7 @@ impl TokenBucket {
     }
 
     /// Takes `tokens`, even if the bucket has fewer.
-    pub(crate) fn take(&mut self, tokens: u64, now: Duration) {
+    pub fn take(&mut self, tokens: u64, now: Duration) {
         let taken = u128::from(tokens) * NANOS_PER_SECOND;
         let earned = self.rate.earned_in(now.saturating_sub(self.at));
         self.waived = self.waived.saturating_sub(earned.saturating_sub(self.used));
@@ -75,7 +76,7 @@ impl TokenBucket {
     }
 
     /// The time until the bucket is out of debt.
-    pub(crate) fn delay(&self, now: Duration) -> Duration {
+    pub fn delay(&self, now: Duration) -> Duration {
         self.time_to_earn(self.used_at(now).saturating_sub(self.rate.capacity()))
     }
 
@@ -93,7 +94,7 @@ impl TokenBucket {
 
     /// The tokens that the bucket has, plus those that it earns in `credit`; at least 1. A debt is
     /// not subtracted.
-    pub(crate) fn allowance(&self, credit: Duration, now: Duration) -> usize {
+    pub fn allowance(&self, credit: Duration, now: Duration) -> usize {
         let left = self.rate.capacity().saturating_sub(self.used_at(now));
         let tokens = left.saturating_add(self.rate.earned_in(credit)) / NANOS_PER_SECOND;
         usize::try_from(tokens).unwrap_or(usize::MAX).max(1)

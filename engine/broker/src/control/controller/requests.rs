@@ -176,7 +176,7 @@ impl Controller {
 }
 
 /// Maps a failed commit to the rejection that the requesting node receives.
-pub(crate) fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> PeerRejection {
+pub fn commit_rejection<E: std::fmt::Display>(error: CommitError<E>) -> PeerRejection {
     match error {
         CommitError::NotController(leader) => PeerRejection::NotController(leader),
         other => PeerRejection::unavailable(other),

@@ -1,0 +1,25 @@
+//! Links to other Kafka clusters (ADR 57). `docs/users/links.md` is the guide.
+//!
+//! ```text
+//!  push   each leader:     log --> idempotent producer --> the other cluster
+//!  pull   each leader:     log <-- fetch, read_committed <-- the other cluster
+//!         the controller:  topics, settings, group offsets, promotion (`mirror`)
+//! ```
+//! The metadata stores the definitions and the progress. [`Links`] starts the tasks of each link on
+//! this broker, and they share a `LinkContext`.
+
+#![forbid(unsafe_code)]
+
+mod context;
+mod lag;
+mod links;
+mod mirror;
+pub mod peer;
+mod pull;
+mod push;
+mod remote;
+mod requests;
+mod status;
+
+pub use highwater_kafka_client::Dialer;
+pub use links::Links;

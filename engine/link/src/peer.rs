@@ -1,0 +1,47 @@
+//! The requests between the brokers of this cluster for their links.
+
+use highwater_protocol_admin::links::{
+    AddLink, BrokerLinkStatus, PromoteLink, Promotion, SkipLinkRecord,
+};
+use highwater_protocol_peer::message;
+use highwater_types::{Link, LinkId, StoredProgress, TopicIdPartition};
+
+message! {
+    /// Asks the controller to store a link.
+    key 500, version 1: PutLink {
+        /// The operator's request.
+        pub request: AddLink,
+        /// The id of the cluster at its address, if that was reachable.
+        pub remote_cluster_id: Option<String>,
+    } -> ();
+
+    /// Asks the controller to remove a link.
+    key 501, version 1: DeleteLink(pub LinkId) -> ();
+
+    /// Tells the controller which cluster a link has reached first. The response is a metadata index at
+    /// which the outcome is visible.
+    key 502, version 1: IdentifyLink {
+        /// The link as the sender knows it.
+        pub link: Link,
+        /// The id that the other cluster reports.
+        pub remote_cluster_id: String,
+    } -> u64;
+
+    /// Asks the controller to store the progress of partitions that the sender leads. The response is a
+    /// metadata index at which the outcome is visible.
+    key 503, version 1: StoreLinkProgress {
+        /// The link.
+        pub link: LinkId,
+        /// The partitions.
+        pub partitions: Vec<(TopicIdPartition, StoredProgress)>,
+    } -> u64;
+
+    /// Requests the status of the links on the receiver.
+    key 504, version 1: DescribeLocalLinks {} -> Vec<BrokerLinkStatus>;
+
+    /// [`PromoteLink`], for the controller.
+    key 505, version 1: PromoteAtController(pub PromoteLink) -> Promotion;
+
+    /// [`SkipLinkRecord`], for the leader of the partition.
+    key 506, version 1: SkipAtLeader(pub SkipLinkRecord) -> ();
+}

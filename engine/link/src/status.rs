@@ -1,0 +1,146 @@
+//! Collects what the tasks of one link report, and logs each problem when it begins.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use highwater_protocol_admin::links::{
+    BrokerLinkStatus, GroupLinkStatus, LinkProblem, PartitionLinkStatus,
+};
+use highwater_runtime::{Lock, LogLimiter, Runtime, info, warn};
+use highwater_types::BrokerId;
+
+/// The tasks that send requests to the other cluster. Each can fail by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Task {
+    /// Produces or fetches the records.
+    Records,
+    /// On the controller: copies topics and their settings.
+    Topics,
+    /// On the controller: copies group offsets.
+    Groups,
+}
+
+/// The status of one link on this broker.
+pub(crate) struct StatusBoard {
+    runtime: Runtime,
+    name: String,
+    failure_log: LogLimiter,
+    problem_log: LogLimiter,
+    state: Lock<State>,
+}
+
+#[derive(Default)]
+struct State {
+    failures: BTreeMap<Task, String>,
+    /// Whether the log shows a failure whose end it does not show yet.
+    is_failure_logged: bool,
+    record_count: u64,
+    wire_bytes: u64,
+    looped_count: u64,
+    partitions: Vec<PartitionLinkStatus>,
+    topic_problems: Vec<(String, LinkProblem)>,
+    groups: Vec<GroupLinkStatus>,
+}
+
+impl StatusBoard {
+    pub(crate) fn new(runtime: &Runtime, name: &str) -> Self {
+        Self {
+            runtime: runtime.clone(),
+            name: name.to_owned(),
+            failure_log: LogLimiter::default(),
+            problem_log: LogLimiter::default(),
+            state: Lock::default(),
+        }
+    }
+
+    /// Reports that the requests of `task` fail.
+    pub(crate) fn fail(&self, task: Task, failure: &dyn Display) {
+        let mut state = self.state.lock();
+        let failure = highwater_types::escaped(&failure.to_string(), &[]);
+        self.runtime.mark("link.failed");
+        if self.failure_log.allows(self.runtime.mono()) {
+            warn!(
+                self.runtime,
+                "link {}: {failure}. It keeps trying", self.name
+            );
+            state.is_failure_logged = true;
+        }
+        state.failures.insert(task, failure);
+    }
+
+    /// Reports that the requests of `task` succeed, or that it has none to send.
+    pub(crate) fn succeed(&self, task: Task) {
+        let mut state = self.state.lock();
+        state.failures.remove(&task);
+        if state.failures.is_empty() && std::mem::take(&mut state.is_failure_logged) {
+            info!(self.runtime, "link {}: requests no longer fail", self.name);
+        }
+    }
+
+    /// Counts records that were copied, and the bytes of their batches on the wire.
+    pub(crate) fn count_copied(&self, record_count: u64, wire_bytes: u64) {
+        let mut state = self.state.lock();
+        state.record_count += record_count;
+        state.wire_bytes += wire_bytes;
+    }
+
+    /// Counts records that were not pushed, because they had already been in the other cluster.
+    pub(crate) fn count_looped(&self, record_count: u64) {
+        self.state.lock().looped_count += record_count;
+    }
+
+    /// Replaces the partitions that this broker leads. Call it once a tick.
+    pub(crate) fn set_partitions(&self, partitions: Vec<PartitionLinkStatus>) {
+        let mut state = self.state.lock();
+        let problems = |partitions: &[PartitionLinkStatus]| {
+            let with_names = partitions.iter().filter_map(|status| {
+                let problem = status.problem.clone()?;
+                Some((format!("{}-{}", status.topic, status.partition), problem))
+            });
+            Vec::from_iter(with_names)
+        };
+        self.log_new(&problems(&state.partitions), &problems(&partitions));
+        state.partitions = partitions;
+    }
+
+    /// Replaces the selected topics that are not copied, or not completely.
+    pub(crate) fn set_topic_problems(&self, problems: Vec<(String, LinkProblem)>) {
+        let mut state = self.state.lock();
+        self.log_new(&state.topic_problems, &problems);
+        state.topic_problems = problems;
+    }
+
+    /// Replaces the groups whose offsets are copied.
+    pub(crate) fn set_groups(&self, groups: Vec<GroupLinkStatus>) {
+        self.state.lock().groups = groups;
+    }
+
+    pub(crate) fn report(&self, broker: BrokerId) -> BrokerLinkStatus {
+        let state = self.state.lock();
+        BrokerLinkStatus {
+            name: self.name.clone(),
+            broker,
+            failure: state.failures.values().next().cloned(),
+            record_count: state.record_count,
+            wire_bytes: state.wire_bytes,
+            looped_count: state.looped_count,
+            partitions: state.partitions.clone(),
+            topic_problems: state.topic_problems.clone(),
+            groups: state.groups.clone(),
+        }
+    }
+
+    /// Logs the first of the problems that need an operator and are not in `old`.
+    fn log_new(&self, old: &[(String, LinkProblem)], new: &[(String, LinkProblem)]) {
+        let old = BTreeMap::from_iter(old.iter().map(|(place, problem)| (place, problem)));
+        let mut begun = new
+            .iter()
+            .filter(|(place, problem)| problem.needs_operator && old.get(place) != Some(&problem));
+        if let Some((place, problem)) = begun.next()
+            && self.problem_log.allows(self.runtime.mono())
+        {
+            let message = highwater_types::escaped(&problem.message, &[]);
+            warn!(self.runtime, "link {}: {place}: {message}", self.name);
+        }
+    }
+}

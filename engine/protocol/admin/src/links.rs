@@ -1,0 +1,203 @@
+//! The requests of `highwater link`, and the status of a link.
+
+use highwater_protocol_peer::{encoded, message};
+use highwater_types::{BrokerId, LinkDefinition, Offset};
+
+message! {
+    /// Tries the connection to the other cluster, and adds the link.
+    key 460, version 1: AddLink {
+        /// The link.
+        pub definition: LinkDefinition,
+        /// Whether to change a link of that name instead of failing.
+        pub replaces: bool,
+    } -> LinkAdded;
+
+    /// Removes a link. Its mirrored topics become writable as they are, and a backlog is never sent.
+    key 461, version 1: RemoveLink {
+        /// The name of the link.
+        pub name: String,
+    } -> ();
+
+    /// Requests the status of links from all brokers.
+    key 462, version 1: DescribeLinks {
+        /// The name of one link; `None` for all.
+        pub name: Option<String>,
+    } -> Vec<LinkStatus>;
+
+    /// Makes the mirrored topics of a pull link writable once they are complete, and removes the link.
+    /// It takes some seconds. After [`Promotion::CatchingUp`], send it again.
+    key 463, version 1: PromoteLink {
+        /// The name of the link.
+        pub name: String,
+    } -> Promotion;
+
+    /// Makes a push link skip the rejected record at which a partition has stopped. Fails if the
+    /// partition has not stopped at this offset.
+    key 464, version 1: SkipLinkRecord {
+        /// The name of the link.
+        pub name: String,
+        /// The local topic.
+        pub topic: String,
+        /// The local partition.
+        pub partition: u32,
+        /// The record's offset, from [`LinkProblem::rejected_offset`].
+        pub offset: Offset,
+    } -> ();
+}
+
+encoded! {
+    /// The response to [`AddLink`].
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct LinkAdded {
+        /// Why the other cluster could not be reached. The link keeps trying.
+        pub failure: Option<String>,
+    }
+}
+
+/// The response to [`PromoteLink`]. All texts are sentences for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Promotion {
+    /// The topics are writable, and the link is removed.
+    Done {
+        /// The number of topics.
+        topic_count: u32,
+        /// The number of groups whose final offsets were copied.
+        group_count: u32,
+        /// What the operator should know, such as a group that was left as it is.
+        notes: Vec<String>,
+    },
+    /// The source is idle, but not everything is copied yet. Nothing has changed.
+    CatchingUp {
+        /// The offsets that remain.
+        lag_records: u64,
+    },
+    /// Nothing has changed.
+    Rejected {
+        /// Each obstacle with its remedy.
+        reasons: Vec<String>,
+    },
+}
+
+highwater_protocol_peer::tagged!(Promotion {
+    1 Done { topic_count, group_count, notes },
+    2 CatchingUp { lag_records },
+    3 Rejected { reasons },
+});
+
+encoded! {
+    /// One link in the whole cluster.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct LinkStatus {
+        /// The definition, without the password and the private key.
+        pub definition: LinkDefinition,
+        /// The id of the other cluster, once it was reached.
+        pub remote_cluster_id: Option<String>,
+        /// The number of local partitions of the link. Those that no broker reports have no leader, or
+        /// one that has not responded.
+        pub partition_count: u32,
+        /// The reports of the brokers that have responded.
+        pub brokers: Vec<BrokerLinkStatus>,
+    }
+}
+
+encoded! {
+    /// One link on one broker. The counters begin when the link starts there.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct BrokerLinkStatus {
+        /// The name of the link.
+        pub name: String,
+        /// The broker.
+        pub broker: BrokerId,
+        /// Why its requests to the other cluster currently fail, if they do.
+        pub failure: Option<String>,
+        /// The records that were acknowledged by the other cluster, or appended here.
+        pub record_count: u64,
+        /// The bytes of their batches on the wire.
+        pub wire_bytes: u64,
+        /// The records that were not pushed, because they had already been in the other cluster.
+        pub looped_count: u64,
+        /// The partitions that this broker leads.
+        pub partitions: Vec<PartitionLinkStatus>,
+        /// Selected topics that are not copied, or not completely.
+        pub topic_problems: Vec<(String, LinkProblem)>,
+        /// From the controller: the selected groups with offsets in mirrored topics.
+        pub groups: Vec<GroupLinkStatus>,
+    }
+}
+
+encoded! {
+    /// One partition of a link.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct PartitionLinkStatus {
+        /// The local topic.
+        pub topic: String,
+        /// The local partition.
+        pub partition: u32,
+        /// The first offset that is not copied.
+        pub position: Offset,
+        /// The offsets from there to the last known high watermark of the source; `None` before that
+        /// is known.
+        pub lag_records: Option<u64>,
+        /// For how many milliseconds the oldest record that is not copied may have waited. For a pull
+        /// link it also grows while the source is unreachable.
+        pub lag_ms: u64,
+        /// The offsets that were deleted before they were copied.
+        pub missed_count: u64,
+        /// The rejected records that the operator has skipped.
+        pub skipped_count: u64,
+        /// Why the partition does not advance.
+        pub problem: Option<LinkProblem>,
+    }
+}
+
+encoded! {
+    /// Why a link does not copy a topic or a partition.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct LinkProblem {
+        /// Whether an operator must act. Otherwise it is expected to pass, or needs no action.
+        pub needs_operator: bool,
+        /// The record that the other cluster rejects, for [`SkipLinkRecord`].
+        pub rejected_offset: Option<Offset>,
+        /// What happened, and what to do.
+        pub message: String,
+    }
+}
+
+encoded! {
+    /// One consumer group of a pull link.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct GroupLinkStatus {
+        /// The group id.
+        pub group: String,
+        /// How many milliseconds ago its offsets were last copied; `None` if this controller never has.
+        pub age_ms: Option<u64>,
+        /// Why they were not copied at the last attempt.
+        pub problem: Option<LinkProblem>,
+    }
+}
+
+impl LinkProblem {
+    /// A problem that lasts until an operator acts.
+    pub fn lasting(message: impl Into<String>) -> Self {
+        Self {
+            needs_operator: true,
+            ..Self::passing(message)
+        }
+    }
+
+    /// A problem that is expected to pass, or that needs no action.
+    pub fn passing(message: impl Into<String>) -> Self {
+        Self {
+            needs_operator: false,
+            rejected_offset: None,
+            message: message.into(),
+        }
+    }
+}
+
+impl LinkStatus {
+    /// The reported partitions. During a leader change, two brokers may report the same one.
+    pub fn partitions(&self) -> impl Iterator<Item = &PartitionLinkStatus> {
+        self.brokers.iter().flat_map(|broker| &broker.partitions)
+    }
+}
