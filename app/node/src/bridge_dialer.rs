@@ -65,7 +65,7 @@ impl HostDialer {
         let own = chain
             .as_deref()
             .map(|chain| (chain, key.as_deref().unwrap_or(chain)));
-        TlsClient::new(truststore, SETTING, own, bridge.tls).map(Some)
+        TlsClient::new(truststore, SETTING, own, bridge.tls, bridge.alpn.as_deref()).map(Some)
     }
 
     /// The content of the password file, without a final line break. MQTT allows 65,535 bytes.

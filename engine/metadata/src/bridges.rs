@@ -2,13 +2,18 @@
 //!
 //! ```text
 //! bridges = bridge, bridge, ...
-//! bridge  = NAME mqtt[s]://HOST[:PORT] KEY=VALUE ...
+//! bridge  = NAME mqtt[s]://HOST[:PORT] KEY=VALUE ... [and KEY=VALUE ...] ...
 //! ```
+//! The word `and` starts a further group of filters, with its own prefixes and QoS.
 //! In a value, `%20`, `%2C` and `%25` stand for a space, a comma and `%`.
+
+mod topics;
 
 use std::str::FromStr;
 
 use crate::mapping::{filter, unescape};
+pub use topics::BridgeTopic;
+use topics::TopicGroup;
 
 /// Kafka's protocol limits a setting to 32,767 bytes.
 const TEXT_BYTES_MAX: usize = 16 << 10;
@@ -47,20 +52,16 @@ pub struct BridgeDefinition {
     pub packet_bytes_max: usize,
     /// Whether some topic name is both sent and received.
     pub has_two_way_names: bool,
-    /// The highest QoS in both directions.
+    /// The highest QoS of all topics.
     pub qos: u8,
     /// The keep alive in seconds, at least 1.
     pub keep_alive_s: u16,
     /// How many sent messages may be unacknowledged, at least 1.
     pub in_flight_max: u16,
-    /// The local filters whose messages are sent, with `local_prefix`.
-    pub outbound: Vec<String>,
-    /// The remote filters whose messages are received, with `remote_prefix`.
-    pub inbound: Vec<String>,
-    /// The start of the local topic names.
-    pub local_prefix: String,
-    /// What replaces it in the remote ones.
-    pub remote_prefix: String,
+    /// What is sent. The first topic that matches a name decides its remote name.
+    pub outbound: Vec<BridgeTopic>,
+    /// What is received, likewise.
+    pub inbound: Vec<BridgeTopic>,
     /// The user whose ACLs and quotas apply here; `None` is anonymous.
     pub local_user: Option<String>,
     /// The client id at the remote broker; `None` derives it from the cluster id and the name.
@@ -75,7 +76,9 @@ pub struct BridgeDefinition {
     pub cert_file: Option<String>,
     /// Its private key, unless `cert_file` has it.
     pub key_file: Option<String>,
-    /// The `tls.` options.
+    /// The protocol name that the TLS handshake offers by ALPN.
+    pub alpn: Option<String>,
+    /// The other `tls.` options.
     pub tls: BridgeTls,
 }
 
@@ -159,16 +162,26 @@ impl FromStr for BridgeDefinition {
             resends_retained: true,
             resync_timeout_s: 30,
             packet_bytes_max: usize::MAX,
-            qos: 1,
             keep_alive_s: 30,
             in_flight_max: u16::MAX,
             ..Self::default()
         };
-        for word in words {
-            let (key, value) = word
-                .split_once('=')
-                .ok_or_else(|| error("an option", "write KEY=VALUE"))?;
-            bridge.set(key, unescape(value))?;
+        let words = Vec::from_iter(words);
+        for options in words.split(|word| *word == "and") {
+            let mut group = TopicGroup::default();
+            for option in options {
+                let (key, value) = option
+                    .split_once('=')
+                    .ok_or_else(|| error("an option", "write KEY=VALUE"))?;
+                let value = unescape(value);
+                check_value(key, &value)?;
+                if !group.set(key, &value)? {
+                    bridge.set(key, value)?;
+                }
+            }
+            let (outbound, inbound) = group.finish()?;
+            bridge.outbound.extend(outbound);
+            bridge.inbound.extend(inbound);
         }
         bridge.finish()
     }
@@ -176,23 +189,6 @@ impl FromStr for BridgeDefinition {
 
 impl BridgeDefinition {
     fn set(&mut self, key: &str, value: String) -> Result<(), BridgeError> {
-        require(
-            (is_filter(key) || !value.is_empty()) && !value.contains(char::is_control),
-            key,
-            "it needs a printable value",
-        )?;
-        let rule = "it must be the name of a file in mqtt.bridge.files.dir, without a path";
-        require(
-            !key.ends_with(".file") || is_plain(&value) && !value.starts_with('.'),
-            key,
-            rule,
-        )?;
-        let rule = "it must contain neither + nor #";
-        require(
-            !(key.ends_with(".prefix") || key.ends_with(".topic")) || !value.contains(['+', '#']),
-            key,
-            rule,
-        )?;
         let number = || {
             value
                 .parse()
@@ -203,20 +199,11 @@ impl BridgeDefinition {
         match (key, &*value) {
             ("keep.alive.seconds", _) => self.keep_alive_s = number()?,
             ("max.inflight.messages", _) => self.in_flight_max = number()?,
-            ("out" | "in" | "both", _) => {
-                let rule = "in a topic filter, + must be a whole level, and # the whole last level";
-                require(value.is_empty() || filter::is_valid(&value), key, rule)?;
-                self.outbound.extend((key != "in").then(|| value.clone()));
-                self.inbound.extend((key != "out").then_some(value));
-            }
             ("resync.timeout.seconds", _) => self.resync_timeout_s = number()?,
             ("max.packet.bytes", _) => {
                 let len = value.parse().ok().filter(|len| *len > 0);
                 self.packet_bytes_max = len.ok_or_else(|| error(key, "it must be at least 1"))?;
             }
-            ("qos", "0") => self.qos = 0,
-            ("qos", "1" | "2") => self.qos = number()? as u8,
-            ("qos", _) => return Err(error(key, "it must be 0, 1 or 2")),
             ("version", "3.1") => self.protocol_level = Some(3),
             ("version", "3.1.1") => self.protocol_level = Some(4),
             ("version", "5") => self.protocol_level = Some(5),
@@ -234,8 +221,6 @@ impl BridgeDefinition {
             ("clean.session", _) => self.clean_session = parse_sides(key, &value)?,
             ("notifications", _) => self.notifications = parse_sides(key, &value)?,
             ("notification.topic", _) => self.notification_topic = Some(value),
-            ("local.prefix", _) => self.local_prefix = value,
-            ("remote.prefix", _) => self.remote_prefix = value,
             ("local.user", _) => self.local_user = Some(value),
             ("client.id", _) => self.client_id = Some(value),
             ("user", _) => self.user = Some(value),
@@ -243,6 +228,10 @@ impl BridgeDefinition {
             ("ca.file", _) => self.ca_file = Some(value),
             ("cert.file", _) => self.cert_file = Some(value),
             ("key.file", _) => self.key_file = Some(value),
+            ("tls.alpn", _) => {
+                require(value.len() <= 255, key, "it may have 255 bytes")?;
+                self.alpn = Some(value);
+            }
             ("tls.provider", "openssl") => self.tls.uses_openssl = true,
             ("tls.provider", _) => return Err(error(key, "it must be openssl, or be omitted")),
             ("tls.verify.hostname", _) => {
@@ -259,7 +248,7 @@ impl BridgeDefinition {
 
     fn check_tls(&self) -> Result<(), BridgeError> {
         require(
-            self.has_tls || !self.tls.uses_openssl,
+            self.has_tls || !self.tls.uses_openssl && self.alpn.is_none(),
             "the address",
             "the tls. options need mqtts://",
         )?;
@@ -270,26 +259,16 @@ impl BridgeDefinition {
         )
     }
 
-    /// Checks the combination of the options, and adds the prefixes to the filters.
+    /// Checks the combination of the options, and derives the fields that sum up the topics.
     fn finish(mut self) -> Result<Self, BridgeError> {
-        let filters = || self.outbound.iter().chain(&self.inbound);
-        require(
-            filters().next().is_some(),
-            "the definition",
-            "it needs out=FILTER, in=FILTER or both=FILTER",
-        )?;
-        for it in &self.outbound {
-            check_filter(it, &self.local_prefix, &self.remote_prefix)?;
-        }
-        for it in &self.inbound {
-            check_filter(it, &self.remote_prefix, &self.local_prefix)?;
-        }
-        let local = |filter: &String| format!("{}{filter}", self.local_prefix);
-        self.has_two_way_names = self.inbound.iter().map(local).any(|inbound| {
-            self.outbound
-                .iter()
-                .any(|out_filter| filter::overlaps(&inbound, &local(out_filter)))
-        });
+        let topics = self.outbound.iter().chain(&self.inbound);
+        self.qos = topics.map(|topic| topic.qos).max().unwrap_or_default();
+        let is_sent = |local: String| {
+            let mut sent = self.outbound.iter();
+            sent.any(|topic| filter::overlaps(&local, &topic.filter))
+        };
+        let mut received = self.inbound.iter().map(BridgeTopic::target_filter);
+        self.has_two_way_names = received.any(is_sent);
         let has_valid_topic = match (&self.notification_topic, &self.client_id) {
             (Some(name), _) => {
                 !filter::is_reserved(name)
@@ -318,35 +297,27 @@ impl BridgeDefinition {
             "ca.file and cert.file need mqtts://",
         )?;
         self.check_tls()?;
-        for (filters, prefix) in [
-            (&mut self.outbound, &self.local_prefix),
-            (&mut self.inbound, &self.remote_prefix),
-        ] {
-            filters
-                .iter_mut()
-                .for_each(|filter| filter.insert_str(0, prefix));
-        }
         Ok(self)
     }
 }
 
-fn is_filter(key: &str) -> bool {
-    matches!(key, "out" | "in" | "both")
-}
-
-/// Checks a filter with the prefix of the side that sends, and with that of the side that receives.
-fn check_filter(relative: &str, source: &str, target: &str) -> Result<(), BridgeError> {
-    let [source, target] = [source, target].map(|prefix| format!("{prefix}{relative}"));
+/// The rules that the values of several options share.
+fn check_value(key: &str, value: &str) -> Result<(), BridgeError> {
+    let is_filter = matches!(key, "out" | "in" | "both");
     require(
-        filter::is_valid(&source) && filter::is_valid(&target),
-        "a filter",
-        "it must be a topic filter after each of the prefixes",
+        (is_filter || !value.is_empty()) && !value.contains(char::is_control),
+        key,
+        "it needs a printable value",
     )?;
     require(
-        !filter::is_reserved(&target)
-            && (!filter::is_reserved(&source) || source.starts_with("$SYS/")),
-        "a filter",
-        "$share and $replay cannot be bridged, and $SYS needs a prefix on the side that receives it",
+        !key.ends_with(".file") || is_plain(value) && !value.starts_with('.'),
+        key,
+        "it must be the name of a file in mqtt.bridge.files.dir, without a path",
+    )?;
+    require(
+        !(key.ends_with(".prefix") || key.ends_with(".topic")) || !value.contains(['+', '#']),
+        key,
+        "it must contain neither + nor #",
     )
 }
 
@@ -418,8 +389,25 @@ mod tests {
         let all = parse("a mqtts://[::1] out=t/# both=x%20y remote.prefix=r/, b mqtt://h:1 in=#")
             .expect("it is valid");
         assert_eq!(all[0].address, "[::1]:8883");
-        assert_eq!(all[0].outbound, ["t/#", "x y"]);
-        assert_eq!(all[0].inbound, ["r/x y"]);
+        assert_eq!(described(&all[0].outbound), ["t/# r/t/# 1", "x y r/x y 1"]);
+        assert_eq!(described(&all[0].inbound), ["r/x y x y 1"]);
+    }
+
+    #[test]
+    fn each_group_of_filters_has_its_own_prefixes_and_qos() {
+        let text =
+            "a mqtt://h out=t qos=0 remote.prefix=r/ and in=t qos=2 local.prefix=l/ and out=u";
+        let bridge: BridgeDefinition = text.parse().expect("it is valid");
+        assert_eq!(described(&bridge.outbound), ["t r/t 0", "u u 1"]);
+        assert_eq!(described(&bridge.inbound), ["t l/t 2"]);
+        assert_eq!((bridge.qos, bridge.has_two_way_names), (2, false));
+    }
+
+    fn described(topics: &[BridgeTopic]) -> Vec<String> {
+        let describe = |topic: &BridgeTopic| {
+            format!("{} {} {}", topic.filter, topic.target_filter(), topic.qos)
+        };
+        topics.iter().map(describe).collect()
     }
 
     #[test]
@@ -436,6 +424,9 @@ mod tests {
                 "tls.verify.hostname",
             ),
             ("a mqtt://h", "the definition"),
+            ("a mqtt://h out=a and qos=2", "the definition"),
+            ("a mqtt://h both=a share.group=g", "share.group"),
+            ("a mqtt://h out=a tls.alpn=mqtt", "the address"),
             ("a mqtt://h out=#/a", "out"),
             ("a mqtt://h in=$SYS/#", "a filter"),
             ("a mqtt://h out=a qos=3", "qos"),

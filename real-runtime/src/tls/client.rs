@@ -28,7 +28,7 @@ enum Config {
 
 impl TlsClient {
     /// A client that trusts `truststore`. `own` has the paths of its certificate and its key, which
-    /// `setting` names. Blocks on the disk.
+    /// `setting` names. It offers the protocol `alpn`, of at most 255 bytes. Blocks on the disk.
     ///
     /// # Errors
     /// [`NetError::Failed`] if a file cannot be used.
@@ -37,6 +37,7 @@ impl TlsClient {
         setting: &'static str,
         own: Option<(&str, &str)>,
         options: BridgeTls,
+        alpn: Option<&str>,
     ) -> Result<Self, NetError> {
         let read = |path| PemFile::read(setting, path).map_err(failed);
         let files = match own {
@@ -46,14 +47,15 @@ impl TlsClient {
         let own = files.as_ref().map(|(chain, key)| Identity { chain, key });
         let truststore = Arc::new(truststore);
         if options.uses_openssl {
-            let context = OpenSslContext::client(&truststore, own)?;
+            let context = OpenSslContext::client(&truststore, own, alpn)?;
             return Ok(Self(Config::OpenSsl(context, options)));
         }
         let builder = truststore.client_config(provider());
-        let config = match own.map(certified_key).transpose().map_err(failed)? {
+        let mut config = match own.map(certified_key).transpose().map_err(failed)? {
             Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
             None => builder.with_no_client_auth(),
         };
+        config.alpn_protocols.extend(alpn.map(Vec::from));
         Ok(Self(Config::Rustls(Arc::new(config))))
     }
 

@@ -73,11 +73,16 @@ impl OpenSslContext {
     pub(super) fn client(
         truststore: &Arc<Truststore>,
         own: Option<Identity<'_>>,
+        alpn: Option<&str>,
     ) -> Result<Self, NetError> {
         let mut builder = builder(SslVersion::TLS1_2).map_err(failed)?;
         set_truststore(&mut builder, truststore).map_err(failed)?;
         if let Some(own) = own {
             set_identity(&mut builder, own).map_err(failed)?;
+        }
+        if let Some(name) = alpn {
+            let list = [&[name.len() as u8], name.as_bytes()].concat();
+            builder.set_alpn_protos(&list).map_err(failed)?;
         }
         Ok(Self {
             context: builder.build(),

@@ -24,7 +24,11 @@ impl OpenSslContext {
         Err(own.chain.error(MISSING))
     }
 
-    pub(super) fn client(_: &Arc<Truststore>, _: Option<Identity<'_>>) -> Result<Self, NetError> {
+    pub(super) fn client(
+        _: &Arc<Truststore>,
+        _: Option<Identity<'_>>,
+        _: Option<&str>,
+    ) -> Result<Self, NetError> {
         Err(failed(MISSING))
     }
 

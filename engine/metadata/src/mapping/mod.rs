@@ -32,7 +32,7 @@ pub(crate) use layout::Moves;
 pub(crate) use routing::Boundary;
 pub use routing::Routing;
 pub(crate) use rules::unescape;
-pub use rules::{Rule, RuleError, Rules, partition_key};
+pub use rules::{Rule, RuleError, Rules, escape, partition_key};
 
 /// The topic of the catch-all rule.
 pub const MESSAGES_TOPIC: &str = "mqtt.messages";

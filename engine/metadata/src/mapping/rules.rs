@@ -239,14 +239,20 @@ pub(crate) fn unescape(word: &str) -> String {
     })
 }
 
+/// `text` as one word of a mapping rule or of a bridge's definition.
+#[must_use]
+pub fn escape(text: &str) -> String {
+    let encode = |text: String, (plain, code): &(&str, &str)| text.replace(plain, code);
+    ESCAPES.iter().fold(text.to_owned(), encode)
+}
+
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (word, arrow) = match self.exposed_as() {
             Some(name) => (name.rsplit_once('/').map_or(name, |parts| parts.0), "<-"),
             None => (self.filter(), "->"),
         };
-        let encode = |text: String, (plain, code): &(&str, &str)| text.replace(plain, code);
-        let word = ESCAPES.iter().fold(word.to_owned(), encode);
+        let word = escape(word);
         write!(f, "{word} {arrow} {}", self.topic)?;
         if self.hashed_levels != 0 {
             f.write_str(" hash")?;

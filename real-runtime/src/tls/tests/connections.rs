@@ -93,7 +93,7 @@ impl Kind {
                     uses_openssl: self == Self::OpenSslBridge,
                     accepts_any_host: false,
                 };
-                let client = TlsClient::new(truststore, "test", None, options).unwrap();
+                let client = TlsClient::new(truststore, "test", None, options, None).unwrap();
                 block_on(async { outcome(client.connect(&addr, LIMIT).await) })
             }
         };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_metadata::bridges::{BridgeDefinition, parse};
+use highwater_metadata::bridges::{BridgeDefinition, BridgeTopic, parse};
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule};
 use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY, StoreKeys, TIER_STORE_KEYS};
 
@@ -152,7 +152,7 @@ fn dropped_part(old: &BridgeDefinition, new: &BridgeDefinition) -> Option<&'stat
         Some("wait when it connects")
     } else if new.packet_bytes_max < old.packet_bytes_max {
         Some("exceed max.packet.bytes")
-    } else if new.qos == 0 && old.qos > 0 {
+    } else if has_qos0_now(old, new) {
         Some("it cannot send at once with qos=0")
     } else if !covers(&new.outbound, &old.outbound) {
         Some("the new filters do not match")
@@ -161,8 +161,24 @@ fn dropped_part(old: &BridgeDefinition, new: &BridgeDefinition) -> Option<&'stat
     }
 }
 
-/// Whether each of the topic filters `old` is within one of `new`.
-fn covers(new: &[String], old: &[String]) -> bool {
+/// Whether `new` sends a topic with QoS 0 for which `old` has kept a backlog.
+fn has_qos0_now(old: &BridgeDefinition, new: &BridgeDefinition) -> bool {
+    let queued = |bridge: &BridgeDefinition| {
+        Vec::from_iter(
+            bridge
+                .outbound
+                .iter()
+                .filter(|topic| topic.qos > 0)
+                .cloned(),
+        )
+    };
+    new.outbound.iter().any(|topic| topic.qos == 0) && !covers(&queued(new), &queued(old))
+}
+
+/// Whether each filter of the topics `old` is within one of `new`.
+fn covers(new: &[BridgeTopic], old: &[BridgeTopic]) -> bool {
+    let [new, old] =
+        [new, old].map(|topics| Vec::from_iter(topics.iter().map(|topic| &topic.filter)));
     let rules = Vec::from_iter(
         new.iter()
             .flat_map(|it| Rule::store(it, MESSAGES_TOPIC, &[])),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_metadata::bridges::BridgeDefinition;
+use highwater_metadata::bridges::{BridgeDefinition, BridgeTopic};
 use highwater_protocol_mqtt::{
     Connect, Packet, Properties, Property, QoS, ReasonCode, RetainHandling, Sender,
     SubscriptionOptions, Version,
@@ -75,12 +75,27 @@ pub(super) fn resuming(client_id: &str, version: Version) -> Connect<'_> {
 
 /// The options of the subscriptions on both sides. No Local prevents loops. Before MQTT 5, the
 /// bridge flag of the CONNECT asks the remote broker for it.
-pub(super) fn subscription_options(bridge: &BridgeDefinition) -> SubscriptionOptions {
+/// Of the `topics` with the filter of `topic`, the highest QoS applies.
+pub(super) fn subscription_options(
+    topic: &BridgeTopic,
+    topics: &[BridgeTopic],
+) -> SubscriptionOptions {
+    let same = topics.iter().filter(|other| other.filter == topic.filter);
+    let level = same.fold(topic.qos, |level, other| level.max(other.qos));
     SubscriptionOptions {
-        qos: QoS::from_level(bridge.qos).expect("it was validated"),
-        no_local: true,
+        qos: QoS::from_level(level).expect("it was validated"),
+        // MQTT forbids it in a shared subscription.
+        no_local: topic.share_group.is_none(),
         retain_as_published: true,
         retain_handling: RetainHandling::Never,
+    }
+}
+
+/// The QoS of notifications, and the lowest one of retained messages.
+pub(super) fn state_qos(bridge: &BridgeDefinition) -> QoS {
+    match bridge.qos {
+        0 => QoS::AtMostOnce,
+        _ => QoS::AtLeastOnce,
     }
 }
 
@@ -215,9 +230,8 @@ fn read_connack(
     // That of the local session, whatever the remote broker grants.
     options.expiry_s = SESSION_EXPIRY_S;
     let remote = Remote {
-        local_prefix: bridge.local_prefix.clone(),
-        remote_prefix: bridge.remote_prefix.clone(),
-        filters: bridge.inbound.clone(),
+        outbound: bridge.outbound.clone(),
+        inbound: bridge.inbound.clone(),
         is_retain_available: bridge.sends_retain_flag && !has(Property::RetainAvailable(false)),
         has_will: bridge.notifications.remote,
         ..Remote::default()

@@ -7,7 +7,7 @@ use highwater_metadata::bridges::BridgeDefinition;
 use highwater_metadata::quotas::QuotaKey;
 use highwater_protocol_mqtt::{Packet, Properties, Publish, QoS, ReasonCode, Will};
 
-use super::handshake::subscription_options;
+use super::handshake::state_qos;
 use crate::connection::Connection;
 use crate::context::bridges::remote_client_id;
 use crate::frontend::Hub;
@@ -37,7 +37,7 @@ impl<'a> Notification<'a> {
 
     pub(super) fn remote_will(&self) -> Option<Will<'_>> {
         self.bridge.notifications.remote.then(|| Will {
-            qos: subscription_options(self.bridge).qos.min(QoS::AtLeastOnce),
+            qos: state_qos(self.bridge),
             retain: self.bridge.sends_retain_flag,
             ..self.will()
         })

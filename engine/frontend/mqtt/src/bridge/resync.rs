@@ -8,13 +8,12 @@ use std::time::Duration;
 use bytes::BytesMut;
 use highwater_metadata::bridges::BridgeDefinition;
 use highwater_protocol_mqtt::{
-    Packet, Properties, QoS, RetainHandling, Subscribe, SubscribeFilters, SubscriptionOptions,
-    Version,
+    Packet, Properties, RetainHandling, Subscribe, SubscribeFilters, SubscriptionOptions, Version,
 };
 use highwater_runtime::interval;
 use highwater_types::plant;
 
-use super::handshake::subscription_options;
+use super::handshake::{state_qos, subscription_options};
 use crate::connection::Connection;
 use crate::delivery::queue::RetainedScan;
 use crate::frontend::Hub;
@@ -73,18 +72,22 @@ impl ResyncTask<'_> {
         state.unsent = self.unsent();
         // The bridge sends retained messages with this QoS at least, and the session's queue has had
         // those of remote clients.
-        let qos = subscription_options(self.bridge).qos.min(QoS::AtLeastOnce);
+        let qos = state_qos(self.bridge);
         state.rollback_qos = (self.is_resumed || self.bridge.clean_session.remote).then_some(qos);
     }
 
     fn subscribe(&self, retain_handling: RetainHandling) {
-        let options = SubscriptionOptions {
-            retain_handling,
-            ..subscription_options(self.bridge)
-        };
         let mut filters = BytesMut::new();
-        for filter in &self.bridge.inbound {
-            SubscribeFilters::put(filter, options, &mut filters);
+        for topic in &self.bridge.inbound {
+            let options = SubscriptionOptions {
+                retain_handling,
+                ..subscription_options(topic, &self.bridge.inbound)
+            };
+            let filter = match &topic.share_group {
+                Some(group) => format!("$share/{group}/{}", topic.filter),
+                None => topic.filter.clone(),
+            };
+            SubscribeFilters::put(&filter, options, &mut filters);
         }
         let mut session = self.connection.session();
         let packet_id = session.next_packet_id();

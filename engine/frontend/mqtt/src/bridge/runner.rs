@@ -202,11 +202,15 @@ impl BridgeRunner {
             .queue
             .borrow_mut()
             .drop_resumed_scans();
-        let filters = &self.definition.outbound;
-        let options = handshake::subscription_options(&self.definition);
-        let reasons = connection
-            .subscribe(filters.iter().map(|it| (&**it, options)), None)
-            .await?;
+        let topics = &self.definition.outbound;
+        let filters = Vec::from_iter(topics.iter().map(|topic| topic.filter.clone()));
+        let wanted = topics.iter().map(|topic| {
+            (
+                &*topic.filter,
+                handshake::subscription_options(topic, topics),
+            )
+        });
+        let reasons = connection.subscribe(wanted, None).await?;
         if let Some(reason) = reasons.into_iter().map(ReasonCode).find(|it| it.is_error()) {
             return Err(BridgeFailure::Subscription(reason));
         }

@@ -1,6 +1,7 @@
 //! What differs when the peer is another broker, to which this side has connected as a bridge.
 
 use bytes::BytesMut;
+use highwater_metadata::bridges::BridgeTopic;
 use highwater_protocol_mqtt::{Packet, Properties, Publish, QoS, ReasonCode, topic};
 
 use super::Session;
@@ -11,10 +12,9 @@ use crate::mapping::as_topic_name;
 /// The topic names of the two brokers differ by their prefixes.
 #[derive(Debug, Default)]
 pub(crate) struct Remote {
-    pub(crate) local_prefix: String,
-    pub(crate) remote_prefix: String,
-    /// The bridge's subscriptions there, with the prefix. Its remote session may have older ones too.
-    pub(crate) filters: Vec<String>,
+    pub(crate) outbound: Vec<BridgeTopic>,
+    /// The bridge's subscriptions there. Its remote session may have older ones too.
+    pub(crate) inbound: Vec<BridgeTopic>,
     /// Source: MQTT 5, 3.2.2.3.5.
     pub(crate) is_retain_available: bool,
     /// The messages that were received and accepted, and those that were sent for the first time.
@@ -98,30 +98,40 @@ impl Session {
 }
 
 impl Remote {
-    /// `filters` with the local prefix.
+    /// The inbound filters with their local prefixes.
     pub(crate) fn local_filters(&self) -> Vec<String> {
-        let to_local = |it: &String| self.local_prefix.clone() + &it[self.remote_prefix.len()..];
-        self.filters.iter().map(to_local).collect()
+        self.inbound
+            .iter()
+            .map(BridgeTopic::target_filter)
+            .collect()
     }
 
     /// The local name of the remote `name`; `None` if the bridge does not take it.
     pub(super) fn to_local<'b>(&self, name: &str, buffer: &'b mut String) -> Option<&'b str> {
-        self.filters.iter().find(|it| topic::matches(it, name))?;
-        replace_prefix(name, (&self.remote_prefix, &self.local_prefix), buffer)
+        replace_prefix(name, first_match(&self.inbound, name)?, buffer)
     }
 
     /// The remote name of the local `name`; `None` if it has none.
     fn to_remote<'b>(&self, name: &str, buffer: &'b mut String) -> Option<&'b str> {
-        replace_prefix(name, (&self.local_prefix, &self.remote_prefix), buffer)
+        // A message that was in flight when its filter was removed is still sent.
+        let has_prefix = |topic: &&BridgeTopic| name.starts_with(&topic.source_prefix);
+        let topic =
+            first_match(&self.outbound, name).or_else(|| self.outbound.iter().find(has_prefix))?;
+        replace_prefix(name, topic, buffer)
     }
 }
 
-fn replace_prefix<'b>(
-    name: &str,
-    (old, new): (&str, &str),
-    buffer: &'b mut String,
-) -> Option<&'b str> {
+fn first_match<'a>(topics: &'a [BridgeTopic], name: &str) -> Option<&'a BridgeTopic> {
+    topics
+        .iter()
+        .find(|bridged| topic::matches(&bridged.filter, name))
+}
+
+fn replace_prefix<'b>(name: &str, topic: &BridgeTopic, buffer: &'b mut String) -> Option<&'b str> {
     buffer.clear();
-    buffer.extend([new, name.strip_prefix(old)?]);
+    buffer.extend([
+        &topic.target_prefix,
+        name.strip_prefix(&topic.source_prefix)?,
+    ]);
     as_topic_name(buffer.as_bytes())
 }

@@ -40,10 +40,11 @@ fn session(is_stored: bool) -> Session {
 
 fn bridge() -> Session {
     let mut session = session(true);
+    let text = "b mqtt://h out=# in=in/# local.prefix=here/ remote.prefix=there/";
+    let definition: highwater_metadata::bridges::BridgeDefinition = text.parse().expect(text);
     let remote = Remote {
-        local_prefix: "here/".into(),
-        remote_prefix: "there/".into(),
-        filters: vec!["there/in/#".into()],
+        outbound: definition.outbound,
+        inbound: definition.inbound,
         ..Remote::default()
     };
     session.connected_to(remote, OPTIONS, at(0));
