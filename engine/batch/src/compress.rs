@@ -104,7 +104,7 @@ impl Compressor {
 
     /// Appends a batch with the fields of `header` and the uncompressed `records` to `out`. Sets
     /// the codec bits, length and CRC.
-    pub(super) fn put_batch(&mut self, header: &BatchHeader, records: &[u8], out: &mut BytesMut) {
+    pub fn put_batch(&mut self, header: &BatchHeader, records: &[u8], out: &mut BytesMut) {
         let compressed = self.compress(records);
         let start = out.len();
         out.reserve(HEADER_BYTES + compressed.len());

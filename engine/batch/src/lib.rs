@@ -42,6 +42,7 @@ pub use error::{BatchError, InflateError, RecordError, RecordReason};
 pub use fetched::{Aborted, Fetched};
 pub use header::{BatchHeader, HEADER_BYTES, attribute, producer_sequence, transactional_producer};
 pub use inflate::Scratch;
+pub use outgoing_record::OutgoingRecord;
 pub use read::{WireBatch, WireHeader, WireRecord, read};
 pub use restore::restore;
 pub use write::write;

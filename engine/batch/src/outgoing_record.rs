@@ -12,19 +12,23 @@ const SHORT_OVERHEAD_BYTES: usize = 12;
 
 /// The fields of a record to be written.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OutgoingRecord<'a> {
-    pub(super) timestamp_delta: i64,
-    pub(super) offset_delta: i64,
-    pub(super) key: Option<&'a [u8]>,
-    pub(super) value: Option<&'a [u8]>,
+pub struct OutgoingRecord<'a> {
+    /// The timestamp minus the batch's base timestamp, in ms.
+    pub timestamp_delta: i64,
+    /// The offset minus the batch's base offset.
+    pub offset_delta: i64,
+    /// The key; `None` is null.
+    pub key: Option<&'a [u8]>,
+    /// The value; `None` is null.
+    pub value: Option<&'a [u8]>,
     /// The header count and entries; empty if there are none.
-    pub(super) headers: &'a [u8],
+    pub headers: &'a [u8],
 }
 
 impl OutgoingRecord<'_> {
     /// Appends the record to `out`. Returns the position in `out` after the value.
     #[inline(always)]
-    pub(super) fn put(&self, out: &mut BytesMut) -> usize {
+    pub fn put(&self, out: &mut BytesMut) -> usize {
         if self.put_short(out).is_none() {
             let deltas = [self.timestamp_delta, self.offset_delta];
             put_any(deltas, self.key, self.value, self.headers, out);
