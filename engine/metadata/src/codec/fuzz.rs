@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use highwater_sasl::{Credential, ScramHash};
 use highwater_types::{
-    BackupState, BrokerId, DiskProblem, Endpoint, LeaderEpoch, Offset, Principal, RebalancePhase,
-    Release, SealedSegment, SegmentNo, Tier, TopicId, TopicIdPartition,
+    BackupState, BrokerId, DiskProblem, Endpoint, LeaderEpoch, Link, LinkDefinition, LinkDirection,
+    LinkId, LinkLogin, LinkProgress, LinkSasl, LinkTls, NamePatterns, Offset, Principal,
+    PullProgress, PullStop, PushProgress, RebalancePhase, Release, SealedSegment, SegmentNo,
+    StoredProgress, Tier, TopicId, TopicIdPartition,
 };
 
 use super::*;
@@ -45,6 +47,10 @@ pub fn samples() -> Vec<Vec<u8>> {
 
 /// One record of each kind, in an order that can be applied.
 pub(super) fn every_record() -> Vec<MetadataRecord> {
+    [other_records(), link_records()].concat()
+}
+
+pub(super) fn other_records() -> Vec<MetadataRecord> {
     let id = TopicId([7; 16]);
     let change = |key: &str, value: Option<&str>| ConfigChange::new(key, value.map(str::to_owned));
     let changes = vec![change("a", Some("1")), change("b", None)];
@@ -287,6 +293,102 @@ pub(super) fn every_record() -> Vec<MetadataRecord> {
             },
         },
     ]
+}
+
+/// A link of each direction with progress in a topic of their own, and the removal of one.
+pub(super) fn link_records() -> Vec<MetadataRecord> {
+    let (push, pull, id) = (LinkId(1), LinkId(2), TopicId([8; 16]));
+    let topic = Arc::new(Topic {
+        name: Arc::from("m"),
+        id,
+        partitions: vec![PartitionState::new(vec![BrokerId(2)], &[]); 4],
+        ..Topic::with_configs(Configs::new())
+    });
+    let progressed = |link, all: Vec<LinkProgress>| {
+        let stored = all.into_iter().map(|progress| StoredProgress {
+            leader_epoch: LeaderEpoch(0),
+            sequence: 3,
+            progress,
+        });
+        let keys = (0..).map(|index| TopicIdPartition::new(id, index));
+        let partitions = keys.zip(stored).collect();
+        MetadataRecord::LinkProgressed { link, partitions }
+    };
+    let pushed = LinkProgress::Push(PushProgress {
+        position: Offset(4),
+        last_epoch: Some(LeaderEpoch(1)),
+        acknowledged: [(2, Offset(5))].into(),
+        remote_partition_count: 6,
+        missed_count: 7,
+        skipped_count: 8,
+    });
+    let stops = [
+        None,
+        Some(PullStop::Truncated { offset: Offset(5) }),
+        Some(PullStop::Recreated),
+        Some(PullStop::HasOwnRecords),
+    ];
+    let pulled = stops.map(|stop| {
+        LinkProgress::Pull(PullProgress {
+            source_epochs: vec![(LeaderEpoch(1), Offset(2))],
+            missed_count: 3,
+            counted_end: Offset(4),
+            stop,
+        })
+    });
+    let sends = LinkDirection::Push {
+        prefix: "p.".to_owned(),
+        codec: 4,
+    };
+    let mirrors = LinkDirection::Pull {
+        groups: NamePatterns::parse("g*"),
+        follows_settings: true,
+        follows_deletions: false,
+    };
+    vec![
+        MetadataRecord::TopicCreated { topic },
+        link_changed(push, sends),
+        progressed(push, vec![pushed]),
+        link_changed(pull, mirrors),
+        MetadataRecord::MirrorAdded {
+            link: pull,
+            topic: id,
+            source_id: TopicId([9; 16]),
+        },
+        progressed(pull, pulled.into()),
+        MetadataRecord::LinkRemoved { id: pull },
+    ]
+}
+
+fn link_changed(id: LinkId, direction: LinkDirection) -> MetadataRecord {
+    let tls = LinkTls {
+        ca: Some("ca".to_owned()),
+        certificate: Some("chain".to_owned()),
+        key: Some("key".into()),
+        verifies_host_name: true,
+    };
+    let sasl = LinkSasl {
+        mechanism: "PLAIN".to_owned(),
+        user: "ann".to_owned(),
+        password: "p".into(),
+    };
+    let definition = LinkDefinition {
+        name: format!("link-{}", id.0),
+        bootstrap: vec!["kafka:9093".to_owned()],
+        topics: NamePatterns::parse("*,!t"),
+        direction,
+        bytes_per_s_max: Some(5),
+        login: LinkLogin {
+            tls: Some(tls),
+            sasl: Some(sasl),
+        },
+    };
+    let link = Arc::new(Link {
+        id,
+        definition,
+        remote_cluster_id: Some("other".to_owned()),
+    });
+    MetadataRecord::LinkChanged { link }
 }
 
 fn rebalance_of(id: TopicId) -> Rebalance {

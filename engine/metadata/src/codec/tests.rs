@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_golden::{check, line, variant_name};
 use highwater_types::{BrokerId, Offset, TopicId};
 
-use super::fuzz::{every_record, sealed};
+use super::fuzz::{every_record, link_records, other_records, sealed};
 use super::*;
 use crate::state::{MetadataState, PartitionState};
 
@@ -26,7 +26,7 @@ fn every_record_round_trips_and_no_prefix_decodes() {
 fn every_record_and_its_effect_are_golden() {
     check("metadata", |level| {
         let (mut state, mut lines) = (MetadataState::default(), Vec::new());
-        let mut records = every_record();
+        let mut records = other_records();
         // A kind that was added later comes last, so that the earlier snapshots stay the same.
         records.sort_by_key(|record| {
             matches!(
@@ -35,6 +35,7 @@ fn every_record_and_its_effect_are_golden() {
                     | MetadataRecord::DeadLetterAuthorChanged { .. }
             )
         });
+        records.extend(link_records());
         for record in records.into_iter().filter(|record| record.level() <= level) {
             state.apply(&record).expect("they fit");
             let (name, snapshot) = (variant_name(&record), encode_all(level, &state.records()));
