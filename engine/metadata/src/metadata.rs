@@ -26,6 +26,7 @@ mod cluster;
 mod level;
 mod links;
 mod memory;
+mod mirrors;
 mod open;
 mod partitions;
 mod producers;

@@ -1,18 +1,22 @@
 //! The links to other clusters, their mirrored topics and their progress (ADR 57).
 
 mod definition;
+mod mirrored_topic;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_types::{Link, LinkId, StoredProgress, TopicId, TopicIdPartition};
+use highwater_types::{
+    Link, LinkId, LinkProgress, Offset, StoredProgress, TopicId, TopicIdPartition,
+};
 
 use crate::MetadataRecord;
 
 pub(crate) use definition::{LINKS_MAX, changed_link};
 pub use definition::{LinkError, check_definition};
+pub use mirrored_topic::{FOLLOWED_SETTINGS, MirrorChange, MirrorError, link_principal};
 
 /// A topic that a pull link fills. It is read-only for clients until the link is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +114,30 @@ impl Links {
             }
         }
         self.progress.retain(|_, topics| !topics.is_empty());
+    }
+
+    /// Lowers the positions of push links to the log end offsets `end_of`, after a loss of records, so
+    /// that the records that reuse those offsets are sent. The position of a pull link is its log end.
+    pub(crate) fn truncate_to(&mut self, end_of: &dyn Fn(TopicIdPartition) -> Offset) {
+        let topics = self
+            .progress
+            .values_mut()
+            .flat_map(|topics| Arc::make_mut(topics).iter_mut());
+        for (topic, partitions) in topics {
+            for (index, stored) in Arc::make_mut(partitions) {
+                let LinkProgress::Push(push) = &mut stored.progress else {
+                    continue;
+                };
+                let end = end_of(TopicIdPartition::new(*topic, *index));
+                if push.position > end {
+                    (push.position, push.last_epoch) = (end, None);
+                }
+                push.acknowledged.retain(|_, offset| {
+                    *offset = end.min(*offset);
+                    *offset > push.position
+                });
+            }
+        }
     }
 
     /// The number of partitions with stored progress, over all links.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use highwater_types::{
     BrokerId, LeaderEpoch, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkProgress,
-    LinkSasl, NamePatterns, PushProgress, StoredProgress, TopicId, TopicIdPartition,
+    LinkSasl, NamePatterns, Offset, PushProgress, StoredProgress, TopicId, TopicIdPartition,
 };
 
 use super::{LinkError, check_definition};
@@ -185,5 +185,63 @@ fn invalid_topics_and_addresses_are_rejected() {
             })
             .is_err()
         );
+    }
+}
+
+#[test]
+fn clients_change_neither_the_partitions_nor_the_followed_settings_of_a_mirrored_topic() {
+    let accepts = |state: &MetadataState| {
+        let old = state.topic("orders").expect("it exists");
+        let [followed, own] = ["retention.ms", "min.insync.replicas"].map(|key| {
+            let mut new = Topic::clone(old);
+            new.configs.insert(key.to_owned(), "2".to_owned());
+            state.check_client_settings(old, &new).is_ok()
+        });
+        [state.check_client_growth("orders").is_ok(), followed, own]
+    };
+    let mut state = state();
+    assert_eq!(accepts(&state), [true; 3]);
+    mirror(&mut state);
+    assert_eq!(accepts(&state), [false, false, true]);
+    let direction = LinkDirection::Pull {
+        groups: NamePatterns::default(),
+        follows_settings: false,
+        follows_deletions: true,
+    };
+    let record = state.put_link(
+        PULL,
+        &LinkDefinition {
+            direction,
+            ..pull()
+        },
+        None,
+        true,
+    );
+    apply(&mut state, &record.expect("it is valid"));
+    assert_eq!(accepts(&state), [false, true, true]);
+}
+
+#[test]
+fn a_recovery_lowers_the_position_of_a_push_link_to_the_log_end() {
+    let at = |position, acknowledged: &[(u32, Offset)]| StoredProgress {
+        progress: LinkProgress::Push(PushProgress {
+            position: Offset(position),
+            acknowledged: acknowledged.iter().copied().collect(),
+            ..PushProgress::default()
+        }),
+        ..progress(0, 6)
+    };
+    for (end, expected) in [(3, at(3, &[])), (7, at(5, &[(0, Offset(7))]))] {
+        let (mut state, partitions) = (state(), vec![(KEY, at(5, &[(0, Offset(9))]))]);
+        apply(
+            &mut state,
+            &MetadataRecord::LinkProgressed {
+                link: PUSH,
+                partitions,
+            },
+        );
+        let partition = state.partition_by_id(KEY).expect("it exists").clone();
+        let state = state.recovered(0, &[BrokerId(1)], &|_| partition.clone(), &|_| Offset(end));
+        assert_eq!(state.links().progress(PUSH, KEY), Some(&expected));
     }
 }

@@ -151,12 +151,13 @@ impl Metadata {
                 .broker_settings();
             let placement = self.placement_brokers(draft);
             let rules = self.rules(&settings, &placement);
+            draft.state().check_client_growth(name)?;
             let new = draft
                 .state()
                 .create_partitions(name, count, assignments, &rules)?;
             budget.check_growth(draft.state().topic(name).expect("the topic exists"))?;
             new.check_capacity(
-                Capacity::new(draft.state(), self.broker(), limits),
+                &mut Capacity::new(draft.state(), self.broker(), limits),
                 by,
                 &rules,
             )?;
@@ -169,7 +170,7 @@ impl Metadata {
     }
 
     /// Initializes the ELR of the partitions that `record` creates.
-    fn with_initial_elr(
+    pub(super) fn with_initial_elr(
         &self,
         state: &crate::MetadataState,
         mut record: MetadataRecord,
@@ -221,6 +222,7 @@ impl Metadata {
             {
                 let mut new = Topic::clone(old);
                 crate::state::configure(&mut new.configs, changes);
+                draft.state().check_client_settings(old, &new)?;
                 new.check_tiering(old.is_tiered(), layers)?;
                 budget.check_change(old, &new, layers)?;
             }
@@ -317,7 +319,7 @@ impl Metadata {
     }
 
     /// The brokers that can host replicas, interleaved by rack.
-    fn placement_brokers(&self, draft: &Draft<'_>) -> PlacementBrokers {
+    pub(super) fn placement_brokers(&self, draft: &Draft<'_>) -> PlacementBrokers {
         let state = draft.state();
         let mut racks: std::collections::BTreeMap<Option<&str>, Vec<BrokerId>> = Default::default();
         for broker in state
@@ -355,7 +357,7 @@ impl Metadata {
         }
     }
 
-    fn host_limits(&self) -> Option<HostLimits> {
+    pub(super) fn host_limits(&self) -> Option<HostLimits> {
         let runtime = &self.shared.runtime;
         Some(HostLimits {
             process: runtime.limits()?,
@@ -363,7 +365,7 @@ impl Metadata {
         })
     }
 
-    fn rules<'a>(
+    pub(super) fn rules<'a>(
         &self,
         settings: &BrokerSettings,
         placement: &'a PlacementBrokers,
@@ -384,7 +386,7 @@ impl Metadata {
 
     /// Generates an unused topic id. It is random and mixed with the incarnation, so that two
     /// incarnations with the same random stream generate different ids.
-    fn fresh_topic_id(&self) -> TopicId {
+    pub(super) fn fresh_topic_id(&self) -> TopicId {
         let runtime = &self.shared.runtime;
         let state = self.state();
         loop {
@@ -401,7 +403,7 @@ impl Metadata {
 }
 
 /// The brokers available for new partitions, and which of them are live or drained.
-struct PlacementBrokers {
+pub(super) struct PlacementBrokers {
     brokers: Vec<BrokerId>,
     live: Vec<BrokerId>,
     drained: Vec<BrokerId>,

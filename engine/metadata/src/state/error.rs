@@ -193,6 +193,15 @@ pub enum CreatePartitionsError {
         /// The topic.
         name: String,
     },
+    /// A pull link mirrors the topic.
+    #[error(
+        "The link {link} mirrors this topic, and its partitions follow the source. Add the partitions \
+         there, or make the topic writable with `highwater link promote {link}`."
+    )]
+    Mirrored {
+        /// The name of the link.
+        link: String,
+    },
     /// The topic already has the requested count.
     #[error("Topic already has {count} partition(s).")]
     Same {
@@ -293,6 +302,18 @@ pub enum AlterConfigError {
         "The settings of __audit_log are static: see audit.topic.retention.ms and audit.topic.retention.bytes."
     )]
     AuditTopic,
+    /// A pull link copies the setting from its source.
+    #[error(
+        "The link {link} mirrors this topic, and copies {key} from the source. Change it there, repeat \
+         `highwater link add` with --replace and --keep-settings, or end the link with \
+         `highwater link promote {link}`. AlterConfigs also deletes the settings that it omits."
+    )]
+    Mirrored {
+        /// The setting.
+        key: &'static str,
+        /// The name of the link.
+        link: String,
+    },
     /// A value that internal topics must not have.
     #[error("Invalid value {value:?} for setting {key}: nothing in an internal topic may expire")]
     Internal {

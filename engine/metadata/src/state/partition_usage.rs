@@ -150,7 +150,7 @@ mod tests {
         let added = state.create_partitions("a", 21, None, &rules()).unwrap();
         assert!(
             added
-                .check_capacity(capacity(state), &greedy, &rules())
+                .check_capacity(&mut capacity(state), &greedy, &rules())
                 .is_err()
         );
         assert!(!create(state, "greedy", OFFSETS_TOPIC, 30));

@@ -20,7 +20,7 @@ impl NewPartitions {
     /// Checks that the partitions fit within `capacity`.
     pub(crate) fn check_capacity(
         &self,
-        mut capacity: Capacity,
+        capacity: &mut Capacity,
         creator: &Principal,
         rules: &PlacementRules<'_>,
     ) -> Result<(), CapacityError> {

@@ -90,6 +90,7 @@ impl MetadataState {
         let mapping = Arc::make_mut(&mut self.mapping);
         mapping.routing.epoch.0 = mapping.routing.epoch.0.saturating_add(SKIPPED_EPOCHS);
         mapping.truncate_to(end_of);
+        self.links.truncate_to(end_of);
         self
     }
 }

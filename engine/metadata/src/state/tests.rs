@@ -323,7 +323,7 @@ fn partitions_beyond_the_capacity_are_rejected_without_being_built() {
     assert_eq!(
         added
             .expect("valid")
-            .check_capacity(capacity, &Principal::anonymous(), &rules),
+            .check_capacity(&mut capacity, &Principal::anonymous(), &rules),
         Err(rejected)
     );
 }

@@ -104,7 +104,9 @@ impl WireCode for CreatePartitionsError {
             Self::Same { .. } | Self::Fewer { .. } | Self::TooManyPartitions { .. } => {
                 ResponseError::InvalidPartitions
             }
-            Self::ClusterFull { .. } | Self::Capacity(_) => ResponseError::PolicyViolation,
+            Self::ClusterFull { .. } | Self::Capacity(_) | Self::Mirrored { .. } => {
+                ResponseError::PolicyViolation
+            }
             Self::Internal { .. } => ResponseError::InvalidRequest,
             Self::ReplicationFactor { .. } => ResponseError::InvalidReplicationFactor,
             Self::Assignment(error) => error.wire(),
@@ -174,9 +176,9 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
         | AlterConfigError::Internal { .. }
         | AlterConfigError::Tiering { .. }
         | AlterConfigError::NotList { .. } => ResponseError::InvalidConfig,
-        AlterConfigError::TooManyGroups(_) | AlterConfigError::AuditTopic => {
-            ResponseError::PolicyViolation
-        }
+        AlterConfigError::TooManyGroups(_)
+        | AlterConfigError::AuditTopic
+        | AlterConfigError::Mirrored { .. } => ResponseError::PolicyViolation,
         AlterConfigError::UnknownBroker { .. }
         | AlterConfigError::GroupId { .. }
         | AlterConfigError::NullValue { .. }
