@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_coordinator::groups::Committed;
+use highwater_coordinator::groups::{Committed, OffsetOrigin};
 use highwater_coordinator::transactions::{TransactionMetadata, TransactionState};
 use highwater_kafka_log::offsets::{GroupOffset, GroupOffsets, OffsetKey};
 use highwater_kafka_log::prepared::PreparedCommits;
@@ -179,6 +179,7 @@ fn add_offset(
         since_ms: importer.loader.now_ms(),
         expires_ms: None,
         metadata: offset.metadata.into(),
+        origin: OffsetOrigin::Client,
     };
     out.push(
         group,

@@ -16,7 +16,7 @@ use crate::groups::timers::{Timer, Timers};
 use crate::groups::usage::Usage;
 use crate::groups::{
     Append, AppendFailure, AppendId, Commit, Committed, Config, DeleteOffsets, Effect, Event,
-    GroupError, GroupType, Join, Leave, Now, Replay, Response, Signal, Token,
+    GroupError, GroupType, Join, Leave, Now, OffsetOrigin, Replay, Response, Signal, Token,
 };
 use crate::machine::Machine;
 
@@ -98,7 +98,11 @@ impl Machine for Coordinator {
             Event::DeleteShareOffsets(token, id, topics) => {
                 self.delete_share_offsets(now, token, (&id, &topics), effects)
             }
-            Event::Commit(token, commit) => self.commit(now, token, &commit, effects),
+            Event::Commit(token, commit) => {
+                self.commit(now, token, &commit, OffsetOrigin::Client, effects)
+            }
+            Event::CopyOffsets(token, copy) => self.copy_offsets(now, token, copy, effects),
+            Event::ReleaseOffsets(released) => self.release_offsets(now, &released, effects),
             Event::DeleteGroup(token, id) => self.delete_group(now, token, &id, effects),
             Event::DeleteOffsets(token, delete) => self.delete_offsets(now, token, delete, effects),
             Event::TopicsDeleted(topics) => self.topics_deleted(now, topics, effects),
@@ -268,7 +272,14 @@ impl Coordinator {
         effects.push(Effect::Respond(token, Response::Leave(results)));
     }
 
-    fn commit(&mut self, now: Now, token: Token, commit: &Commit, effects: &mut Vec<Effect>) {
+    pub(crate) fn commit(
+        &mut self,
+        now: Now,
+        token: Token,
+        commit: &Commit,
+        origin: OffsetOrigin,
+        effects: &mut Vec<Effect>,
+    ) {
         let over_limit = self.admit_offsets(now, commit, effects);
         let (groups, mut step) = self.split(now, effects);
         let exists = groups.contains_key(&commit.group);
@@ -287,7 +298,7 @@ impl Coordinator {
                 step.time_ms,
             )
         });
-        group.commit(&mut step, token, commit, &over_limit);
+        group.commit(&mut step, token, commit, origin, &over_limit);
         group.check();
         // Nothing was committed, and nothing else keeps the group alive.
         if group.is_unused() {
@@ -561,7 +572,9 @@ fn apply(group: &mut Group, step: &mut Step<'_>, change: Change) {
             for (topic, partition, committed) in offsets {
                 group.store_offset((topic, partition), committed, transaction);
             }
-            step.respond(token, Response::Commit(results));
+            if let Some(token) = token {
+                step.respond(token, Response::Commit(results));
+            }
         }
         Change::Assign {
             generation, value, ..
@@ -611,7 +624,11 @@ fn fail_change(step: &mut Step<'_>, change: &Change, error: GroupError, why: App
         Change::EndTransaction { token, .. } => {
             step.respond(*token, Response::EndTransaction(Err(why)));
         }
-        Change::Commit { token, results, .. } => {
+        Change::Commit {
+            token: Some(token),
+            results,
+            ..
+        } => {
             step.respond(*token, Response::Commit(vec![Err(error); results.len()]));
         }
         Change::Replace {
@@ -632,7 +649,8 @@ fn fail_change(step: &mut Step<'_>, change: &Change, error: GroupError, why: App
         } => {
             step.respond(*token, Response::DeleteOffsets(Err(error)));
         }
-        Change::DeleteGroup { token: None, .. }
+        Change::Commit { token: None, .. }
+        | Change::DeleteGroup { token: None, .. }
         | Change::DropOffsets { response: None, .. }
         | Change::Assign { .. }
         | Change::Consumer { .. }

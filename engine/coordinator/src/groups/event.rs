@@ -7,7 +7,7 @@ use bytes::Bytes;
 use highwater_types::{EndTransaction, Principal, ProducerIdAndEpoch, TopicId};
 
 use crate::groups::{
-    AlterShareOffsets, ConsumerHeartbeat, MetadataHandle, ShareAccess, Signal, Token,
+    AlterShareOffsets, ConsumerHeartbeat, CopyOffsets, MetadataHandle, ShareAccess, Signal, Token,
 };
 
 /// An input to the group coordinator.
@@ -36,6 +36,10 @@ pub enum Event {
     DeleteShareOffsets(Token, Arc<str>, BTreeSet<TopicId>),
     /// OffsetCommit or TxnOffsetCommit: commits offsets.
     Commit(Token, Commit),
+    /// A link copies offsets. The response is that of a commit of those that it changes.
+    CopyOffsets(Token, CopyOffsets),
+    /// No link copies the offsets of these groups in these topics, so their retention period begins.
+    ReleaseOffsets(BTreeSet<(Arc<str>, TopicId)>),
     /// DeleteGroups: deletes one group and its offsets.
     DeleteGroup(Token, Arc<str>),
     /// OffsetDelete: deletes some of a group's offsets.

@@ -8,6 +8,7 @@ mod admission;
 mod config;
 mod consumer;
 mod coordinator;
+mod copied_offsets;
 mod delayed_join;
 mod describe;
 mod effect;
@@ -39,6 +40,7 @@ pub use consumer::{
     DescribedConsumer, GroupSettings, Metadata, MetadataHandle, ShareSettings, Subscriber,
 };
 pub use coordinator::Coordinator;
+pub use copied_offsets::{CopyOffsets, OffsetOrigin};
 pub use describe::{DescribedMember, Description, Listed};
 pub use effect::{Effect, JoinResponse, JoinedMember, Response, SyncResponse};
 pub use error::GroupError;

@@ -15,7 +15,8 @@ use crate::groups::staged_offsets::OffsetKey;
 use crate::groups::step::Step;
 use crate::groups::subscription::CONSUMER;
 use crate::groups::{
-    Append, Commit, CommitOffset, Committed, DeleteOffsets, GroupError, Record, Response, Token,
+    Append, Commit, CommitOffset, Committed, DeleteOffsets, GroupError, OffsetOrigin, Record,
+    Response, Token,
 };
 
 /// Limit on the group ids and topic names in the records of one request. The request has each once,
@@ -40,6 +41,7 @@ impl Group {
         step: &mut Step<'_>,
         token: Token,
         commit: &Commit,
+        origin: OffsetOrigin,
         over_limit: &[usize],
     ) {
         let fits = self.check_key_bytes(commit.offsets.iter().map(|it| &it.topic));
@@ -59,7 +61,7 @@ impl Group {
                 results.push(Err(GroupError::OffsetsFull));
                 continue;
             }
-            let committed = committed(requested, commit, step);
+            let committed = committed(requested, commit, origin, step);
             records.push(committed.record(&self.id, &requested.topic, requested.partition));
             offsets.push((Arc::clone(&requested.topic), requested.partition, committed));
             results.push(Ok(()));
@@ -70,7 +72,7 @@ impl Group {
         self.appends += 1;
         let group = Arc::clone(&self.id);
         let change = Change::Commit {
-            token,
+            token: Some(token),
             group,
             transaction: commit.transaction.map(|producer| producer.id),
             offsets,
@@ -327,6 +329,7 @@ impl Group {
                 && subscribed.as_ref().is_some_and(is_left)
         };
         self.keys_where(|topic, committed| match committed.expires_ms {
+            _ if committed.origin == OffsetOrigin::Copied => false,
             _ if !self.is_empty() && !is_unused(topic) => false,
             Some(at_ms) => now_ms >= at_ms,
             // Offsets of a group that had members expire no earlier than the retention time after
@@ -391,7 +394,12 @@ fn pending_keys(
     keys
 }
 
-fn committed(requested: &CommitOffset, commit: &Commit, step: &Step<'_>) -> Committed {
+fn committed(
+    requested: &CommitOffset,
+    commit: &Commit,
+    origin: OffsetOrigin,
+    step: &Step<'_>,
+) -> Committed {
     let expires_ms = commit.retention_ms.map(|retention_ms| {
         step.time_ms
             .saturating_add(i64::try_from(retention_ms).unwrap_or(i64::MAX))
@@ -406,5 +414,6 @@ fn committed(requested: &CommitOffset, commit: &Commit, step: &Step<'_>) -> Comm
         expires_ms,
         metadata: Arc::clone(&requested.metadata),
         owner: commit.owner.clone(),
+        origin,
     }
 }

@@ -16,7 +16,8 @@ use crate::groups::{AppendId, Committed, GroupError, GroupValue, JoinResponse, T
 pub(crate) enum Change {
     /// Offsets are committed.
     Commit {
-        token: Token,
+        /// `None` for the release of copied offsets.
+        token: Option<Token>,
         group: Arc<str>,
         /// The producer, if the offsets wait for the end of its transaction.
         transaction: Option<ProducerId>,

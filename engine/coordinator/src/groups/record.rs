@@ -5,7 +5,7 @@
 //!   key:    type u16 = 1 | group str | topic str | partition u32
 //!   value:  version u16 = 4 | offset i64 | leader_epoch i32 | metadata compact string
 //!           | committed_ms i64 | tagged fields: 0 topic_id 16 bytes, 18519 expires_ms i64,
-//!             18520 since_ms i64, 18521 owner bytes
+//!             18520 since_ms i64, 18521 owner bytes, 18522 origin u8
 //! a group, under a type that Kafka's readers skip as unknown:
 //!   key:    type u16 = 0x4857 | group str
 //!   value:  version u16 = 1 | since_ms i64 | generation i32 | protocol_type opt
@@ -28,7 +28,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_types::{Principal, TopicId, TopicIdPartition};
 
 use crate::coding::{put_bytes, put_opt, put_owner, put_partition, put_str, put_varint};
-use crate::groups::{Protocol, Record};
+use crate::groups::{OffsetOrigin, Protocol, Record};
 
 mod decode;
 
@@ -41,6 +41,10 @@ const TAG_EXPIRES: u32 = 0x4857;
 const TAG_SINCE: u32 = 0x4858;
 /// Not one of Kafka's tags either. Omitted for the anonymous user.
 const TAG_OWNER: u32 = 0x4859;
+/// Not one of Kafka's tags either. Omitted for an offset that a client has committed.
+const TAG_ORIGIN: u32 = 0x485a;
+const ORIGIN_COPIED: u8 = 1;
+const ORIGIN_RELEASED: u8 = 2;
 const TYPE_GROUP: u16 = 0x4857;
 const TYPE_MEMBER: u16 = 0x4858;
 const TYPE_TARGET: u16 = 0x4859;
@@ -146,6 +150,8 @@ pub struct Committed {
     pub metadata: Arc<str>,
     /// The user who committed the offset.
     pub owner: Principal,
+    /// Whether a client or a link has written it.
+    pub origin: OffsetOrigin,
 }
 
 impl Key {
@@ -248,8 +254,16 @@ impl Committed {
         out.put_i64(self.committed_ms);
         let has_since = self.since_ms != self.committed_ms;
         let has_owner = !self.owner.is_anonymous();
-        let tag_count =
-            1 + u32::from(self.expires_ms.is_some()) + u32::from(has_since) + u32::from(has_owner);
+        let origin = match self.origin {
+            OffsetOrigin::Client => None,
+            OffsetOrigin::Copied => Some(ORIGIN_COPIED),
+            OffsetOrigin::Released => Some(ORIGIN_RELEASED),
+        };
+        let tag_count = 1
+            + u32::from(self.expires_ms.is_some())
+            + u32::from(has_since)
+            + u32::from(has_owner)
+            + u32::from(origin.is_some());
         put_varint(&mut out, tag_count);
         let mut put_tagged = |tag, field: &[u8]| {
             put_varint(&mut out, tag);
@@ -267,6 +281,9 @@ impl Committed {
             let mut field = BytesMut::new();
             put_owner(&mut field, &self.owner);
             put_tagged(TAG_OWNER, &field);
+        }
+        if let Some(origin) = origin {
+            put_tagged(TAG_ORIGIN, &[origin]);
         }
         let (group, topic) = (Arc::clone(group), Arc::clone(topic));
         let key = Key::Offset {

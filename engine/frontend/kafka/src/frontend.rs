@@ -21,7 +21,7 @@ use crate::connection;
 use crate::context::Context;
 use crate::fetch_session::SessionCache;
 use crate::forward::Forwarding;
-use crate::groups::{Groups, access_share_state};
+use crate::groups::{Groups, access_share_state, copied_offsets};
 use crate::large_requests::{LargeRequests, RequestSpawner};
 use crate::metrics::KafkaCounters;
 use crate::peer::{AccessShareState, Forward, LoadSharePartitions};
@@ -281,6 +281,7 @@ impl Frontend for KafkaFrontend {
 
     fn release_idle(&self) {
         crate::groups::update_usage(self);
+        copied_offsets::release_unmirrored(self);
         crate::transactions::make_room(self, "");
         resume_dead_letters(self);
     }
@@ -302,6 +303,7 @@ impl Frontend for KafkaFrontend {
             load_share_partitions(&this, request);
             Ok(())
         });
+        copied_offsets::add_handlers(&self, handlers);
         transactions::add_handlers(&self, handlers);
         crate::admin::clients::add_handlers(&self.broker, handlers);
     }

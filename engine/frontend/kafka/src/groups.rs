@@ -1,5 +1,6 @@
 //! Runs the group coordinator on the partitions of `__consumer_offsets`.
 
+pub(crate) mod copied_offsets;
 mod share_state;
 mod snapshot;
 
@@ -24,11 +25,17 @@ pub(crate) use share_state::access_share_state;
 pub(crate) use snapshot::metadata_handle;
 
 /// The coordinator service for consumer groups.
-pub(crate) struct Groups(Tables);
+pub(crate) struct Groups {
+    tables: Tables,
+    copied: copied_offsets::CopiedOffsets,
+}
 
 impl Groups {
     pub(crate) fn new(broker: &Broker) -> Self {
-        Self(Tables::new(broker.limit_monitor().memory()))
+        Self {
+            tables: Tables::new(broker.limit_monitor().memory()),
+            copied: Default::default(),
+        }
     }
 }
 
@@ -51,6 +58,7 @@ impl Service for Groups {
             Event::Join(_, it) => Some(&it.owner),
             Event::Sync(_, it) => Some(&it.sender),
             Event::Commit(_, it) => Some(&it.owner),
+            Event::CopyOffsets(_, copy) => Some(&copy.owner),
             Event::ConsumerHeartbeat(_, it) => Some(&it.owner),
             Event::AlterShareOffsets(_, it) => Some(&it.owner),
             Event::ShareState(_, it) => it.writer.as_ref(),
@@ -87,7 +95,7 @@ impl Service for Groups {
     }
 
     fn loader(&self) -> Replay {
-        Replay::new(self.0.clone())
+        Replay::new(self.tables.clone())
     }
 
     fn error(error: CoordinatorError) -> ResponseError {

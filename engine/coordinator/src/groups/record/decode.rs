@@ -5,12 +5,12 @@ use highwater_codec::{Field, Input};
 use highwater_types::{Principal, TopicId};
 
 use super::{
-    Committed, GROUP_VERSION, GroupValue, Key, MemberValue, OFFSET_VERSION, TAG_EXPIRES, TAG_OWNER,
-    TAG_SINCE, TAG_TOPIC_ID, TYPE_GROUP, TYPE_MEMBER, TYPE_OFFSET, TYPE_SHARE_PARTITION,
-    TYPE_TARGET,
+    Committed, GROUP_VERSION, GroupValue, Key, MemberValue, OFFSET_VERSION, ORIGIN_COPIED,
+    ORIGIN_RELEASED, TAG_EXPIRES, TAG_ORIGIN, TAG_OWNER, TAG_SINCE, TAG_TOPIC_ID, TYPE_GROUP,
+    TYPE_MEMBER, TYPE_OFFSET, TYPE_SHARE_PARTITION, TYPE_TARGET,
 };
 use crate::coding::{after, compact_string, opt, string, varint};
-use crate::groups::{Protocol, RecordError};
+use crate::groups::{OffsetOrigin, Protocol, RecordError};
 
 impl Key {
     /// Decodes a record key.
@@ -117,6 +117,7 @@ impl Committed {
             since_ms: 0,
             expires_ms: None,
             owner: Principal::anonymous(),
+            origin: OffsetOrigin::Client,
         };
         committed.since_ms = committed.committed_ms;
         for _ in 0..varint(input)? {
@@ -127,6 +128,13 @@ impl Committed {
                 TAG_EXPIRES => committed.expires_ms = Some(field.i64()?),
                 TAG_SINCE => committed.since_ms = field.i64()?,
                 TAG_OWNER => committed.owner = Field::take(field)?,
+                TAG_ORIGIN => {
+                    committed.origin = match field.u8()? {
+                        ORIGIN_COPIED => OffsetOrigin::Copied,
+                        ORIGIN_RELEASED => OffsetOrigin::Released,
+                        _ => return Err(RecordError::Corrupt),
+                    };
+                }
                 _ => continue,
             }
             field.end()?;

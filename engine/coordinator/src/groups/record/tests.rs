@@ -37,6 +37,7 @@ fn group_value() -> GroupValue {
 fn committed() -> Committed {
     Committed {
         offset: 258,
+        origin: OffsetOrigin::Client,
         owner: Principal::anonymous(),
         leader_epoch: -1,
         topic_id: TopicId([0xaa; 16]),

@@ -3,6 +3,7 @@
 pub(super) mod cluster;
 mod consumers;
 mod conversion;
+mod copied_offsets;
 mod durability;
 mod fair_usage;
 mod joins;

@@ -317,6 +317,29 @@ pub(super) fn samples() -> Vec<Sample> {
         ),
         exchange(seek, [vec![Some(found), None]]),
         vec![Sample::of("rejections", rejections)],
+        exchange(CreateOffsetsTopic {}, [()]),
+        exchange(
+            CopyGroupOffsets {
+                link: highwater_types::LinkId(1),
+                round: CopyRound {
+                    term: 2,
+                    sequence: 3,
+                },
+                partition: 4,
+                leader_epoch: LeaderEpoch(5),
+                groups: vec![GroupOffsets {
+                    group: "g".to_owned(),
+                    offsets: vec![(partition, (end, "m".to_owned()))],
+                }],
+                is_complete: true,
+            },
+            [vec![
+                CopyOutcome::Stored,
+                CopyOutcome::HasMembers,
+                CopyOutcome::Unavailable("u".to_owned()),
+                CopyOutcome::Rejected("r".to_owned()),
+            ]],
+        ),
     ];
     all.into_iter().flatten().collect()
 }
