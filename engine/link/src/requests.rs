@@ -175,6 +175,7 @@ impl Links {
                 .linked_topics(link)
                 .map(|topic| topic.partitions.len() as u32)
                 .sum(),
+            is_restricted: false,
             brokers: reports
                 .extract_if(.., |report| report.name == link.definition.name)
                 .collect(),

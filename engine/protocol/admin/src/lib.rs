@@ -11,6 +11,7 @@
 
 mod clients;
 pub mod health;
+pub mod link_summary;
 pub mod links;
 mod requests;
 

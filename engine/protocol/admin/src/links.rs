@@ -95,6 +95,8 @@ encoded! {
         /// The number of local partitions of the link. Those that no broker reports have no leader, or
         /// one that has not responded.
         pub partition_count: u32,
+        /// Whether topics or groups are omitted, because the user may not describe them.
+        pub is_restricted: bool,
         /// The reports of the brokers that have responded.
         pub brokers: Vec<BrokerLinkStatus>,
     }
