@@ -73,7 +73,10 @@ async fn respond(
         admin::CheckRecords::KEY => {
             return Ok(Box::new(check_records(frontend, caller, request).await?));
         }
-        links::DescribeLinks::KEY => require(Operation::Describe)?,
+        links::DescribeLinks::KEY => {
+            require(Operation::Describe)?;
+            return Ok(Box::new(describe_links(frontend, caller, request).await?));
+        }
         links::AddLink::KEY
         | links::RemoveLink::KEY
         | links::PromoteLink::KEY
@@ -106,6 +109,24 @@ async fn check_records(
     let mut check = router.call_local(request).await?;
     check.mapped_topic.take_if(|it| !sees(it));
     Ok(check)
+}
+
+/// Handles [`links::DescribeLinks`], with only the topics and groups that the caller may describe.
+async fn describe_links(
+    frontend: &KafkaFrontend,
+    caller: &Caller,
+    request: EncodedRequest,
+) -> Result<Vec<links::LinkStatus>, PeerRejection> {
+    let router = access::Router::shared(frontend.broker.clone());
+    let request: links::DescribeLinks = request.decode()?;
+    let mut statuses = router.call_local(request).await?;
+    let sees = |kind, name: &str| frontend.access(caller).sees(kind, name);
+    for status in &mut statuses {
+        status.restrict(&|topic| sees(ResourceType::Topic, topic), &|group| {
+            sees(ResourceType::Group, group)
+        });
+    }
+    Ok(statuses)
 }
 
 /// Handles [`AccessQuery`]; `None` if a field is invalid.

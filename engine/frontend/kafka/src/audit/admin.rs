@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use highwater_broker::audit::{Change, Outcome};
 use highwater_metadata::acl::Identity;
+use highwater_metadata::links::check_definition;
+use highwater_protocol_admin::link_summary::describe_definition;
+use highwater_protocol_admin::links::{self, Promotion};
 use highwater_protocol_admin::{
     self as admin, ClientFilter, DeleteSession, DisconnectClients, SkipRetained,
 };
@@ -21,6 +24,7 @@ const READ_ONLY: &[u16] = &[
     admin::DescribeBackup::KEY,
     admin::DescribeDisconnect::KEY,
     admin::health::DescribeHealth::KEY,
+    links::DescribeLinks::KEY,
     admin::DescribeMapping::KEY,
     admin::DescribeRebalance::KEY,
     admin::DescribeSession::KEY,
@@ -52,6 +56,12 @@ pub(crate) fn record(
         Err(PeerRejection::Denied(_) | PeerRejection::Unsupported) => return,
         Err(PeerRejection::Unavailable(why)) => Outcome::Unknown(why.clone()),
         Err(why) => Outcome::Failed(why.to_string()),
+    };
+    let outcome = match decode::<links::PromoteLink>(request, response) {
+        // The command repeats the request until the link has caught up, and nothing changes before.
+        Some((_, Some(Promotion::CatchingUp { .. }))) => return,
+        Some((_, Some(Promotion::Rejected { reasons }))) => Outcome::Failed(reasons.join(" ")),
+        _ => outcome,
     };
     let write = |action, resource: (_, &str), details: &str| {
         frontend.security.audit().change(
@@ -104,8 +114,40 @@ pub(crate) fn record(
             .map(|it| format!(", existed={it}"))
             .unwrap_or_default();
         write("DeleteBackup", CLUSTER, &format!("id={id}{existed}"));
+    } else if let Some((action, name, details)) = link_change(request, response) {
+        write(action, ("link", &name), &details);
     } else {
         write("AdminRequest", CLUSTER, &format!("key={}", request.key));
+    }
+}
+
+/// The action, the link's name and the details, if `request` changes a link.
+fn link_change(
+    request: &EncodedRequest,
+    response: &AnyResponse,
+) -> Option<(&'static str, String, String)> {
+    if let Some((add, _)) = decode::<links::AddLink>(request, response) {
+        // An invalid address may contain a password.
+        let details = match check_definition(&add.definition) {
+            Ok(()) => format!(
+                "replace={}, {}",
+                add.replaces,
+                describe_definition(&add.definition)
+            ),
+            Err(_) => String::new(),
+        };
+        Some(("AddLink", add.definition.name, details))
+    } else if let Some((skip, _)) = decode::<links::SkipLinkRecord>(request, response) {
+        let details = format!(
+            "partition={}-{}, offset={}",
+            skip.topic, skip.partition, skip.offset
+        );
+        Some(("SkipLinkRecord", skip.name, details))
+    } else if let Some((promote, _)) = decode::<links::PromoteLink>(request, response) {
+        Some(("PromoteLink", promote.name, String::new()))
+    } else {
+        let (remove, _) = decode::<links::RemoveLink>(request, response)?;
+        Some(("RemoveLink", remove.name, String::new()))
     }
 }
 
