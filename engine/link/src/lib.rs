@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+mod change_log;
 mod context;
 mod lag;
 mod links;
@@ -20,6 +21,8 @@ mod push;
 mod remote;
 mod requests;
 mod status;
+mod uncopied;
 
 pub use highwater_kafka_client::Dialer;
 pub use links::Links;
+pub use uncopied::Uncopied;

@@ -12,6 +12,7 @@ use highwater_runtime::task::{LocalBoxFuture, Notify, timeout};
 use highwater_runtime::{Gauge, Lock};
 use highwater_types::{Link, LinkId, MemoryKind};
 
+use crate::change_log::log_changes;
 use crate::context::LinkContext;
 use crate::{mirror, pull, push};
 
@@ -81,8 +82,14 @@ impl Links {
     }
 
     async fn supervise(self: Arc<Self>) {
+        let metadata = self.broker.metadata();
+        let mut known = metadata.state().links().clone();
         while !self.broker.is_stopping() {
-            let event = self.broker.metadata().next_event();
+            let event = metadata.next_event();
+            let old = std::mem::replace(&mut known, metadata.state().links().clone());
+            if metadata.is_controller() {
+                log_changes(self.broker.runtime(), &old, &known);
+            }
             self.reconcile();
             event.await;
         }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use highwater_protocol_admin::health::Detail;
 use highwater_protocol_peer::{encoded, message, tagged};
 use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition};
 
@@ -31,7 +32,7 @@ message! {
     key 303, version 2: DescribeGroup(pub String) -> (Option<Box<GroupDetails>>, CompleteCounts);
 
     /// Requests what only the receiver knows about its health, and about the topics that it leads.
-    key 304, version 4: DescribeBrokerHealth {} -> (BrokerHealth, TopicHealth);
+    key 304, version 5: DescribeBrokerHealth {} -> (BrokerHealth, TopicHealth);
 }
 
 /// By share group and partition: how many offsets after the start offset are accepted, rejected or
@@ -97,6 +98,23 @@ encoded! {
         pub unmappable_records: Vec<(String, u64)>,
         /// By source topic: why a share group cannot write its dead letters.
         pub blocked_dead_letters: Vec<(String, String)>,
+        /// The links to other clusters that fail or are blocked on this broker.
+        pub unhealthy_links: Vec<LinkHealth>,
+    }
+}
+
+encoded! {
+    /// The problems of one link on one broker.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct LinkHealth {
+        /// The link's name.
+        pub name: String,
+        /// Why its requests to the other cluster fail, if they do.
+        pub failure: Option<String>,
+        /// The number of partitions, topics and groups that need an operator.
+        pub problem_count: u64,
+        /// The first few of those partitions and topics.
+        pub first_problems: Vec<Detail>,
     }
 }
 

@@ -309,6 +309,12 @@ fn health_checks() -> Vec<Vec<Sample>> {
     let topics = TopicHealth {
         unmappable_records: vec![("t".into(), 8)],
         blocked_dead_letters: vec![("u".into(), "why".into())],
+        unhealthy_links: vec![LinkHealth {
+            name: "l".into(),
+            failure: Some("f".into()),
+            problem_count: 2,
+            first_problems: report.reasons[0].details.clone(),
+        }],
     };
     vec![
         exchange(DescribeBrokerHealth {}, [(broker, topics)]),

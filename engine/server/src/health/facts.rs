@@ -17,7 +17,7 @@ use crate::peer::{BrokerHealth, TopicHealth};
 pub(super) const VOTERS_MIN: usize = 3;
 
 /// How many partitions, topics or settings one reason names.
-const DETAILS_MAX: usize = 5;
+pub(super) const DETAILS_MAX: usize = 5;
 
 /// What this broker and each responding, unfenced broker know about themselves.
 pub(super) type Brokers = BTreeMap<BrokerId, Arc<BrokerHealth>>;
@@ -75,6 +75,8 @@ pub(super) struct ClusterFacts {
     pub tolerated_failures: ToleratedFailures,
     pub backups: BackupFacts,
     pub slow_disks: SlowDisks,
+    /// The names of the links that have recently missed offsets, with their number.
+    pub missed_by_links: Vec<(String, u64)>,
 }
 
 /// The partitions, topics or settings that have one problem.

@@ -11,6 +11,7 @@ use highwater_broker::access::{Router, rejected_topics};
 use highwater_broker::{Broker, HostedPartition};
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::MqttFrontend;
+use highwater_link::Links;
 use highwater_metadata::Topic;
 use highwater_metadata::state::{AUDIT_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_partition::Status;
@@ -21,6 +22,7 @@ use highwater_runtime::task::timeout;
 use highwater_types::{BrokerId, plant};
 
 use super::facts::{BrokerFacts, Brokers, ClusterFacts, Facts, TopicReports};
+use super::links::{self, MissedOffsets};
 use super::remote::BackupFacts;
 use super::rules::assess;
 use super::{Report, TlsProbe, limits, retention, security, tls};
@@ -47,6 +49,8 @@ pub(crate) struct Monitor {
     broker: Arc<Broker>,
     kafka: Arc<KafkaFrontend>,
     mqtt: Arc<MqttFrontend>,
+    links: Arc<Links>,
+    missed_offsets: Lock<MissedOffsets>,
     /// Security settings change only with a restart.
     security_digests: Vec<(String, u64)>,
     pub(super) tls_probe: OnceLock<TlsProbe>,
@@ -74,12 +78,15 @@ impl Monitor {
         broker: &Arc<Broker>,
         kafka: &Arc<KafkaFrontend>,
         mqtt: &Arc<MqttFrontend>,
+        links: &Arc<Links>,
     ) -> Arc<Self> {
         let (statics, settings) = (broker.metadata().statics(), broker.settings());
         Arc::new(Self {
             broker: Arc::clone(broker),
             kafka: Arc::clone(kafka),
             mqtt: Arc::clone(mqtt),
+            links: Arc::clone(links),
+            missed_offsets: Lock::default(),
             security_digests: security::digests(statics, settings.security.has_authorizer),
             tls_probe: OnceLock::new(),
             offline_replicas: AtomicU64::new(0),
@@ -106,6 +113,7 @@ impl Monitor {
 
     /// Polls the other brokers in a task of the calling thread, until the broker stops.
     pub(crate) fn start(self: &Arc<Self>) {
+        *self.missed_offsets.lock() = MissedOffsets::new(&self.broker.metadata().state());
         if self.broker.is_alone() {
             return;
         }
@@ -256,6 +264,9 @@ impl Monitor {
             now_ms: self.broker.runtime().wall_ms(),
         };
         cluster.deletion = retention::DeletionFacts::of(&state, self.broker.peer_clocks());
+        let now = self.broker.runtime().mono();
+        // With the current state, so that a concurrent caller cannot make an increase count twice.
+        cluster.missed_by_links = self.missed_offsets.lock().observe(&metadata.state(), now);
         let own = BrokerFacts::of(&self.broker);
         plant!("health-ignores-isolation" => cluster.lacks_controller = false);
         plant!("health-ignores-isolation" => let own = with_valid_lease(own));
@@ -287,6 +298,12 @@ impl Monitor {
         TopicHealth {
             unmappable_records: self.mqtt.stats().recent_unmappable(now),
             blocked_dead_letters: self.kafka.blocked_dead_letters(),
+            unhealthy_links: self
+                .links
+                .statuses()
+                .iter()
+                .filter_map(links::local_health)
+                .collect(),
         }
     }
 

@@ -7,7 +7,7 @@ use highwater_types::BrokerId;
 
 use super::Status::{self, Degraded, Down, Warning};
 use super::facts::{Affected, BrokerFacts, ClusterFacts, Facts, VOTERS_MIN, id_list};
-use super::{Report, dead_letters, limits, remote, retention, security, tls, unmappable};
+use super::{Report, dead_letters, limits, links, remote, retention, security, tls, unmappable};
 use crate::peer::BrokerHealth;
 
 /// Whether a broker serves clients. Problems of other brokers or of single partitions do not count:
@@ -87,7 +87,7 @@ pub(super) fn assess(facts: &Facts) -> Report {
     if !facts.cluster.lacks_controller && !facts.own.is_lease_expired {
         report.tolerated_failures = Some(facts.cluster.tolerated_failures);
         assess_membership(&facts.cluster, &mut report);
-        assess_links(facts, &mut report);
+        assess_broker_links(facts, &mut report);
         facts.cluster.slow_disks.assess(&mut report);
         assess_partitions(&facts.cluster, &mut report);
         assess_targets(&facts.cluster, &mut report);
@@ -99,6 +99,7 @@ pub(super) fn assess(facts: &Facts) -> Report {
     tls::assess(&facts.brokers, &mut report);
     dead_letters::assess(&facts.topics, &mut report);
     unmappable::assess(&facts.topics, &mut report);
+    links::assess(&facts.topics, &facts.cluster.missed_by_links, &mut report);
     for (id, health) in &facts.brokers {
         assess_broker(*id, health, &mut report);
         retention::assess_space(*id, health, &mut report);
@@ -158,7 +159,7 @@ fn assess_membership(cluster: &ClusterFacts, report: &mut Report) {
     }
 }
 
-fn assess_links(facts: &Facts, report: &mut Report) {
+fn assess_broker_links(facts: &Facts, report: &mut Report) {
     let mut pairs = BTreeSet::new();
     for (id, health) in &facts.brokers {
         pairs.extend(

@@ -155,6 +155,25 @@ metrics! {
     MqttBridgeRejected: Counter "mqtt_bridge_rejected_messages_total" []
         "Messages that bridges dropped, because this broker or the remote one rejected them.";
 
+    LinkConnected: Gauge "link_connected" [link]
+        "0 while the requests of this broker to the other cluster fail, else 1.";
+    LinkLag: Gauge "link_lag_records" [link]
+        "Offsets that are not copied yet, in the partitions that this broker leads. A pull link knows only what the source last reported.";
+    LinkLagTime: Gauge "link_lag_seconds" [link]
+        "How long the oldest record of those partitions that is not copied may have waited. For a pull link it also grows while the source is unreachable.";
+    LinkStopped: Gauge "link_stopped_partitions" [link]
+        "Those of the partitions that do not advance until an operator acts.";
+    LinkRecords: Counter "link_records_total" [link]
+        "Records that this broker has pushed or mirrored.";
+    LinkBytes: Counter "link_bytes_total" [link]
+        "The size of their batches on the wire.";
+    LinkLooped: Counter "link_looped_records_total" [link]
+        "Records that this broker did not push, because they had already been in the other cluster.";
+    LinkMissed: Gauge "link_missed_offsets" [link]
+        "Offsets of the link's current topics that were deleted before they were copied. Every broker reports the total.";
+    LinkSkipped: Gauge "link_skipped_records" [link]
+        "Rejected records of those topics that an operator has skipped. Every broker reports the total.";
+
     Controller: Gauge "controller_active" []
         "1 on the controller, else 0.";
     ControllerKnown: Gauge "controller_reachable" []

@@ -9,6 +9,7 @@ mod clients;
 mod cluster;
 mod collector;
 mod coordinators;
+mod links;
 mod memory;
 mod scrape;
 mod topics;
