@@ -102,5 +102,8 @@ pub use service::broker::Broker;
 pub use service::lifecycle::start::{KV_DIR, RECOVERY_DONE_FILE, RECOVERY_PENDING_FILE, Startup};
 pub use service::lifecycle::start_error::StartError;
 pub use service::read_fault::ReadFault;
-pub use service::security::{Authenticated, Login, LoginFailed, Security, SecurityCounters, Step};
+pub use service::security::{
+    Authenticated, HookCounters, HookResponse, Login, LoginFailed, LoginService, Security,
+    SecurityCounters, Step,
+};
 pub use service::{access, audit, coordinator};

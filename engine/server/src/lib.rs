@@ -97,7 +97,7 @@ impl Server {
         );
         let links = Links::new(&broker);
         let reporter = Reporter::new(&broker, &kafka, &mqtt);
-        let health = health::Monitor::new(&broker, &kafka, &mqtt, &links);
+        let health = health::Monitor::new(&broker, &security, &kafka, &mqtt, &links);
         reporter.add_handlers(startup.handlers());
         health.add_handlers(startup.handlers());
         links.add_handlers(startup.handlers());

@@ -87,6 +87,8 @@ encoded! {
         pub lacks_store: bool,
         /// The brokers that it reaches only through the controller.
         pub relayed_brokers: Vec<BrokerId>,
+        /// Why its last call of the login hook failed, if that was in the last minute.
+        pub login_hook_failure: Option<String>,
     }
 }
 

@@ -293,6 +293,7 @@ fn health_checks() -> Vec<Vec<Sample>> {
         failing_store_activities: vec![("a".into(), "e".into())],
         lacks_store: true,
         relayed_brokers: vec![BrokerId(14)],
+        login_hook_failure: Some("h".into()),
     };
     let mut report = health::Report::down("c", "m");
     report.tolerated_failures = Some(health::ToleratedFailures {

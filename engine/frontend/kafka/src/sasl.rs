@@ -78,8 +78,10 @@ impl Exchange<'_> {
             None => (None, self.frame_after_api_versions().await?),
         };
         let (mechanism, has_headers) = self.handshake(&frame, previous).await?;
-        self.entry.set_client_id(listed_client_id(&frame));
-        let mut login = Login::new(self.listener.as_ref().into(), mechanism, self.caller.peer);
+        let client_id = listed_client_id(&frame);
+        let mut login = Login::new(self.listener.as_ref().into(), mechanism, self.caller.peer)
+            .with_client_id(&client_id);
+        self.entry.set_client_id(client_id);
         loop {
             let frame = self.next_frame().await?;
             let (header, message) = if has_headers {
@@ -117,6 +119,8 @@ impl Exchange<'_> {
                     self.caller.login_end = client.lifetime.map(|it| now.saturating_add(it));
                     return Some(mechanism);
                 }
+                // Clients retry after a disconnect, but after no error code of SaslAuthenticate.
+                Err(failed) if failed.is_retriable() => return None,
                 Err(failed) => failed.to_string(),
             };
             let response = authenticate_error(ResponseError::SaslAuthenticationFailed, why);

@@ -249,7 +249,8 @@ impl Kind {
             Self::StoreUrl | Self::HttpUrl if self.has_credentials(value) => {
                 Err(BadValue::Unsupported {
                     why: "it must not contain `@`, `?` or `#`; give credentials in \
-                      the store's settings *.s3.access.key.id and *.s3.secret.access.key",
+                      the settings for them: *.s3.access.key.id and *.s3.secret.access.key, or \
+                      login.hook.authorization",
                 })
             }
             Self::StoreUrl => super::remote_keys::check_store_url(value),

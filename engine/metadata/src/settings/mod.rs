@@ -82,7 +82,7 @@ pub use remote_keys::{
     BACKUP_STORE_KEYS, ENCRYPTION_KEY, ENCRYPTION_REQUIRED, RemoteSettings, StoreKeys,
     TIER_STORE_KEYS, TierSettings,
 };
-pub use security_keys::SecuritySettings;
+pub use security_keys::{LoginHookSettings, SecuritySettings};
 pub use share_keys::{ShareGroupConfig, ShareGroupSettings};
 pub use statics::{Configs, StaticSettings};
 pub(crate) use topic_keys::LONG_MAX;

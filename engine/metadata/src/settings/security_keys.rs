@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use highwater_sasl::TokenRules;
+use highwater_types::Secret;
 
 use super::key::{Key, bool, int, key, long};
 use super::kind::Kind;
@@ -28,6 +29,22 @@ pub(super) static SECURITY_KEYS: &[Key] = &[
     key("authorizer.enable", bool(), Some("false"), "Whether ACLs are enforced, for Kafka and MQTT clients. If false, every client may do everything. Use the same value on all brokers.").at_start(),
     key("connection.failed.authentication.delay.ms", int(0), Some("100"), "How long the broker waits before it responds to a failed login.").at_start(),
     key("connections.max.reauth.ms", long(0), Some("0"), "If positive, a Kafka client must log in again on its connection after this long (KIP-368). A token's expiry always applies.").at_start(),
+    key("login.hook.allow.cache.ms", int(0), Some("60000"),
+        "For how long a login that the login hook has allowed is repeated without a call; 0 for never. A password that the service has revoked works for that long.").at_start(),
+    key("login.hook.allow.super.users", bool(), Some("false"),
+        "Whether a login through the login hook may become a principal in `super.users`. Use the same value on all brokers.").at_start(),
+    key("login.hook.authorization", Kind::Password, None,
+        "The value of the header `Authorization` in the requests of the login hook, such as `Bearer TOKEN`.").at_start(),
+    key("login.hook.deny.cache.ms", int(0), Some("5000"),
+        "For how long a login that the login hook has denied is denied again without a call; 0 for never.").at_start(),
+    key("login.hook.max.calls", int(1), Some("256"),
+        "How many calls of the login hook this broker makes at once, each on a connection of its own. They take at most an eighth of the file descriptors for clients.").at_start(),
+    key("login.hook.timeout.ms", int(1), Some("5000"),
+        "How long one call of the login hook may take. A value above 5/12 of `connection.authentication.timeout.ms` has no further effect.").at_start(),
+    key("login.hook.truststore.location", Kind::Text, None,
+        "A PEM file with the CAs that are trusted for an `https:` login hook, in place of the system's.").at_start(),
+    key("login.hook.url", Kind::HttpUrl, None,
+        "The URL of an HTTP service that decides the MQTT password logins and SASL PLAIN logins of users that the broker does not know. Use the same value on all brokers.").at_start(),
     key("mqtt.acl.mode", Kind::Choice { supported: &["standard", "mosquitto"] }, Some("standard"),
         "With `mosquitto`, MQTT ACLs mean what they do in its `acl_file`: every subscription is accepted, a shared one needs no ACL on its group, a user's own allow overrides a deny for `*`, and `%u` and `%c` may span levels. Use the same value on all brokers.").at_start(),
     key("mqtt.drop.denied.publishes", bool(), Some("false"),
@@ -77,6 +94,29 @@ pub struct SecuritySettings {
     pub token_rules: TokenRules,
     /// `mqtt.websocket.allowed.origins`.
     pub websocket_origins: Vec<String>,
+    /// The `login.hook` settings; `None` without `login.hook.url`.
+    pub login_hook: Option<LoginHookSettings>,
+}
+
+/// The settings of the login hook.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoginHookSettings {
+    /// `login.hook.url`.
+    pub url: String,
+    /// `login.hook.authorization`.
+    pub authorization: Option<Secret>,
+    /// `login.hook.truststore.location`.
+    pub truststore: Option<String>,
+    /// `login.hook.timeout.ms`.
+    pub timeout_ms: u64,
+    /// `login.hook.max.calls`.
+    pub calls_max: usize,
+    /// `login.hook.allow.cache.ms`.
+    pub allow_cache_ms: u64,
+    /// `login.hook.deny.cache.ms`.
+    pub deny_cache_ms: u64,
+    /// `login.hook.allow.super.users`.
+    pub allows_super_users: bool,
 }
 
 impl Layers<'_> {
@@ -111,6 +151,16 @@ impl Layers<'_> {
             jwks_url: optional("sasl.oauthbearer.jwks.endpoint.url"),
             jwks_refresh_ms: count("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
             websocket_origins: list("mqtt.websocket.allowed.origins", ','),
+            login_hook: optional("login.hook.url").map(|url| LoginHookSettings {
+                url,
+                authorization: self.secret("login.hook.authorization").cloned(),
+                truststore: optional("login.hook.truststore.location"),
+                timeout_ms: count("login.hook.timeout.ms"),
+                calls_max: count("login.hook.max.calls") as usize,
+                allow_cache_ms: count("login.hook.allow.cache.ms"),
+                deny_cache_ms: count("login.hook.deny.cache.ms"),
+                allows_super_users: text("login.hook.allow.super.users") == "true",
+            }),
             token_rules: TokenRules {
                 audiences: list("sasl.oauthbearer.expected.audience", ','),
                 issuer: optional("sasl.oauthbearer.expected.issuer"),

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use highwater_broker::access::{Router, rejected_topics};
-use highwater_broker::{Broker, HostedPartition};
+use highwater_broker::{Broker, HostedPartition, Security};
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::MqttFrontend;
 use highwater_link::Links;
@@ -47,6 +47,7 @@ const CACHE_TIME: Duration = Duration::from_millis(250);
 /// The health state of one broker. Shared by all threads.
 pub(crate) struct Monitor {
     broker: Arc<Broker>,
+    security: Arc<Security>,
     kafka: Arc<KafkaFrontend>,
     mqtt: Arc<MqttFrontend>,
     links: Arc<Links>,
@@ -76,6 +77,7 @@ struct CachedReport {
 impl Monitor {
     pub(crate) fn new(
         broker: &Arc<Broker>,
+        security: &Arc<Security>,
         kafka: &Arc<KafkaFrontend>,
         mqtt: &Arc<MqttFrontend>,
         links: &Arc<Links>,
@@ -83,6 +85,7 @@ impl Monitor {
         let (statics, settings) = (broker.metadata().statics(), broker.settings());
         Arc::new(Self {
             broker: Arc::clone(broker),
+            security: Arc::clone(security),
             kafka: Arc::clone(kafka),
             mqtt: Arc::clone(mqtt),
             links: Arc::clone(links),
@@ -333,6 +336,7 @@ impl Monitor {
             default_replication_factor: settings.default_replication_factor,
             listed_nodes: settings.cluster_nodes.iter().map(|it| it.id).collect(),
             security_digests,
+            login_hook_failure: self.security.login_hook_failure(),
             exceeds_volume: self.broker.retention_budget().exceeds_volume(),
             retention_shortage: self.broker.disk_space().retention_shortage(),
             has_failed_removals: self.broker.has_failed_removals(),

@@ -308,6 +308,15 @@ fn assess_broker(id: BrokerId, health: &BrokerHealth, report: &mut Report) {
         );
         degraded("mqtt_topic_missing", message);
     }
+    if let Some(cause) = &health.login_hook_failure {
+        let message = format!(
+            "The login hook of broker {id} is failing, so the clients that it decides on cannot log \
+             in. Check the service at login.hook.url."
+        );
+        let reason = report.add(Degraded, "login_hook_failing", message);
+        reason.set_brokers(&[id]);
+        reason.cause = Some(cause.clone());
+    }
     for bridge in &health.failing_bridges {
         let bound = if bridge.is_backlog_exact {
             ""

@@ -23,6 +23,8 @@ const BROKER_KEYS: &[(&str, &[char])] = &[
     ("connections.max.reauth.ms", &[]),
     ("console.mode", &[]),
     ("http.metrics.anonymous", &[]),
+    ("login.hook.allow.super.users", &[]),
+    ("login.hook.url", &[]),
     ("mqtt.acl.mode", &[]),
     ("mqtt.drop.denied.publishes", &[]),
     ("mqtt.websocket.allowed.origins", &[',']),

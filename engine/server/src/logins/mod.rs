@@ -63,7 +63,7 @@ impl Logins {
     ) -> Result<Identity, LoginFailed> {
         let client = self
             .security
-            .check_password(from.interface(), from.peer, user, password)
+            .check_password(password_login(from), user, password)
             .await?;
         Ok(client.identity)
     }
@@ -88,7 +88,7 @@ impl Logins {
         let users = self.security.users();
         let client = self
             .security
-            .check_password(from.interface(), from.peer, user, password)
+            .check_password(password_login(from), user, password)
             .await?;
         let lifetime = client.lifetime.unwrap_or(Duration::MAX);
         let lifetime = lifetime.min(SESSION_LIFETIME);
@@ -139,4 +139,8 @@ impl Logins {
         let cluster = (kind, CLUSTER_NAME);
         self.security.enforce(who, operation, cluster, decision)
     }
+}
+
+fn password_login(from: &Accepted) -> Login {
+    Login::new(from.interface(), Mechanism::Plain, from.peer)
 }

@@ -92,6 +92,12 @@ metrics! {
         "0 if the last attempt to reload the certificate files failed, else 1.";
     LoginFailures: Counter "login_failures_total" [protocol mechanism]
         "Failed logins. The mechanism is `none` for a timeout or a protocol violation.";
+    LoginHookLogins: Counter "login_hook_logins_total" [result]
+        "Logins that were for the login hook, also those with a cached decision: `allowed`, `denied`, or `unavailable` if there was no decision.";
+    LoginHookFailures: Counter "login_hook_call_failures_total" []
+        "Calls of the login hook that failed, timed out or got an invalid response.";
+    LoginHookLatency: Histogram "login_hook_call_duration_seconds" []
+        "The duration of the calls of the login hook, without their wait for `login.hook.max.calls`.";
     Denials: Counter "acl_denials_total" []
         "Operations that the ACLs denied.";
     LimitExceeded: Counter "share_exceeded_total" [resource principal]

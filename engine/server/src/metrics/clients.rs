@@ -28,6 +28,16 @@ pub(super) fn add_connections(
     for (protocol, mechanism, count) in security.login_failures() {
         scrape.count(M::LoginFailures, &[&protocol, &mechanism], count);
     }
+    let hook = &security.hook;
+    for (result, counter) in [
+        ("allowed", &hook.allowed),
+        ("denied", &hook.denied),
+        ("unavailable", &hook.unavailable),
+    ] {
+        scrape.count(M::LoginHookLogins, &[&result], counter.get());
+    }
+    scrape.count(M::LoginHookFailures, &[], hook.failed_calls.get());
+    scrape.histogram(M::LoginHookLatency, &[], hook.call_durations.get());
     scrape.count(M::Denials, &[], security.denials.get());
 }
 

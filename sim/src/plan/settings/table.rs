@@ -125,6 +125,9 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ("offset.metadata.max.bytes", Limit(&["0", "1"])),
     ("sasl.server.max.receive.size", OneOf(&["1024"])),
     ("producer.eviction.min.idle.ms sasl.enabled.mechanisms", Planned),
+    ("login.hook.allow.cache.ms login.hook.allow.super.users login.hook.deny.cache.ms
+         login.hook.max.calls login.hook.timeout.ms login.hook.url", Planned),
+    ("login.hook.authorization login.hook.truststore.location", Not("the simulated login hook has neither HTTP nor TLS")),
     // The bounds of a group's own settings.
     ("group.consumer.max.heartbeat.interval.ms group.share.max.heartbeat.interval.ms
          group.share.max.assignment.interval.ms", OneOf(&["5000"])),

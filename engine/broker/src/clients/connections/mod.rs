@@ -42,6 +42,8 @@ pub struct Connections {
     grace_ends: Lock<BTreeSet<(i64, Principal)>>,
     /// The connections' share of the file descriptors.
     descriptors: usize,
+    /// The part of that share that the login hook has taken.
+    hook_calls_max: usize,
     /// Whether a listener has SASL or client certificates.
     has_logins: AtomicBool,
     address_limits: Arc<AddressLimits>,
@@ -55,13 +57,17 @@ impl Connections {
             .runtime
             .limits()
             .map_or(u64::MAX, |limits| limits.connections_max);
+        let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
+        let hook_calls_max = (ctx.settings().security.login_hook.as_ref())
+            .map_or(0, |hook| hook.calls_max.min(descriptors.div_ceil(8)));
         let registry = Registry::new(ctx.limit_monitor.memory());
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             registry: Lock::new(registry),
             revocations: Revocations::new(ctx),
             grace_ends: Lock::default(),
-            descriptors: usize::try_from(descriptors).unwrap_or(usize::MAX),
+            descriptors: descriptors - hook_calls_max,
+            hook_calls_max,
             closed: Notify::default(),
             has_logins: AtomicBool::new(false),
             address_limits: Arc::default(),
@@ -72,6 +78,11 @@ impl Connections {
     /// Decides whether a credential is revoked.
     pub fn revocations(&self) -> &Arc<Revocations> {
         &self.revocations
+    }
+
+    /// How many calls of the login hook may be in flight. Each has a socket.
+    pub(crate) fn hook_calls_max(&self) -> usize {
+        self.hook_calls_max
     }
 
     /// Replaces the keys of tokens, and closes the connections whose key is not among them.

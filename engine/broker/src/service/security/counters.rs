@@ -1,14 +1,20 @@
 //! Counts failed logins and denials, for metrics.
 
+use std::sync::Arc;
+
 use highwater_metadata::settings::Protocol;
 use highwater_runtime::metrics::{Counter, KeyedCounter};
 use highwater_sasl::Mechanism;
+
+use super::HookCounters;
 
 /// The counters of [`Security`](super::Security), since the broker started.
 #[derive(Debug, Default)]
 pub struct SecurityCounters {
     /// Operations that the ACLs denied.
     pub denials: Counter,
+    /// The logins and calls of the login hook.
+    pub hook: Arc<HookCounters>,
     /// By the names of the protocol and the mechanism.
     failures: KeyedCounter<(&'static str, &'static str)>,
 }

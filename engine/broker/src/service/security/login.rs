@@ -27,9 +27,10 @@ use super::Security;
 /// A login in progress.
 #[derive(Debug)]
 pub struct Login {
-    interface: Interface,
-    mechanism: Mechanism,
-    peer: SocketAddr,
+    pub(super) interface: Interface,
+    pub(super) mechanism: Mechanism,
+    pub(super) peer: SocketAddr,
+    pub(super) client_id: String,
     /// The name that the client claims; empty until it has sent one.
     user: String,
     scram: Option<Box<ScramServer>>,
@@ -47,11 +48,19 @@ impl Login {
             interface,
             mechanism,
             peer,
+            client_id: String::new(),
             user: String::new(),
             scram: None,
             credential: None,
             token_key: None,
         }
+    }
+
+    /// Sets the client id that the login hook gets.
+    #[must_use]
+    pub fn with_client_id(mut self, client_id: &str) -> Self {
+        client_id.clone_into(&mut self.client_id);
+        self
     }
 }
 
@@ -74,12 +83,41 @@ pub struct Authenticated {
 }
 
 /// The login failed; that is logged, and the delay has passed. Send the text to the client, if the
-/// protocol can, and close the connection.
+/// protocol can and the failure is not [retriable](Self::is_retriable), and close the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Authentication with {mechanism} failed: {why}")]
 pub struct LoginFailed {
     mechanism: Mechanism,
     why: String,
+    is_retriable: bool,
+}
+
+impl LoginFailed {
+    /// Whether the credentials were not judged, because the login hook gave no decision. The client
+    /// must then not be told that they are wrong: many never try again.
+    #[must_use]
+    pub fn is_retriable(&self) -> bool {
+        self.is_retriable
+    }
+
+    fn new(mechanism: Mechanism, why: String) -> Self {
+        Self {
+            mechanism,
+            why,
+            is_retriable: false,
+        }
+    }
+
+    pub(super) fn wrong_password(mechanism: Mechanism) -> Self {
+        Self::new(mechanism, "invalid user name or password".to_owned())
+    }
+
+    pub(super) fn unavailable(mechanism: Mechanism) -> Self {
+        Self {
+            is_retriable: true,
+            ..Self::new(mechanism, "the login hook is unavailable".to_owned())
+        }
+    }
 }
 
 /// The user, the lifetime of its credential, and the server's last message.
@@ -98,7 +136,10 @@ impl Security {
         Box::pin(async move {
             let proven = match (login.mechanism, login.scram.take()) {
                 (Mechanism::Plain, _) => match plain_login(message) {
-                    Ok((user, password)) => self.verify_password(&mut login, user, password).await,
+                    Ok((user, password)) => {
+                        let client = self.check_password(login, user, password).await?;
+                        return Ok(Step::Done(client, Vec::new()));
+                    }
                     Err(error) => Err(error),
                 },
                 (Mechanism::Scram(hash), None) => match ClientFirst::parse(message) {
@@ -113,19 +154,21 @@ impl Security {
         })
     }
 
-    /// Logs in with a user name and a password that did not come in a SASL message.
+    /// Logs in with a user name and a password that need not come in a SASL message. `login` has
+    /// the mechanism PLAIN.
     ///
     /// # Errors
     /// [`LoginFailed`].
     pub fn check_password<'a>(
         &'a self,
-        interface: Interface,
-        peer: SocketAddr,
+        mut login: Login,
         user: &'a str,
         password: &'a [u8],
     ) -> LocalBoxFuture<'a, Result<Authenticated, LoginFailed>> {
         Box::pin(async move {
-            let mut login = Login::new(interface, Mechanism::Plain, peer);
+            if let Some(hook) = self.hook_for(login.interface.protocol, user) {
+                return self.log_in_by_hook(hook, &login, (user, password)).await;
+            }
             let proven = self.verify_password(&mut login, user, password).await;
             Ok(self.conclude(&login, proven).await?.0)
         })
@@ -147,7 +190,8 @@ impl Security {
     }
 
     /// The identity of a client that only claims to be `user` (`mqtt.trust.username`). `None` if the
-    /// name is too long, is that of a super user, or has a password.
+    /// name is too long, is that of a super user, or has a password. With a login hook, any name may
+    /// have one.
     pub fn log_in_unverified(
         &self,
         interface: Interface,
@@ -157,6 +201,7 @@ impl Security {
         let identity = self.identity(user, peer.ip()).via(interface);
         let mut super_users = self.settings.super_users.iter();
         if user.len() > USER_NAME_BYTES_MAX
+            || self.hook.is_some()
             || super_users.any(|super_user| super_user == identity.principal())
             || self.users().credentials(user).next().is_some()
         {
@@ -191,10 +236,6 @@ impl Security {
         let mechanism = login.mechanism;
         let error = match proven {
             Ok((user, lifetime_ms, response)) => {
-                // MQTT has no way to ask a client to log in again.
-                let periodic_ms = (self.settings.reauthentication_ms)
-                    .filter(|_| login.interface.protocol != Protocol::Mqtt);
-                let limits = lifetime_ms.into_iter().chain(periodic_ms);
                 let mut identity = self
                     .identity(&user, login.peer.ip())
                     .via(login.interface.clone());
@@ -204,12 +245,37 @@ impl Security {
                 self.audit.successful_login(&identity, mechanism.name());
                 let client = Authenticated {
                     identity,
-                    lifetime: limits.min().map(Duration::from_millis),
+                    lifetime: self.limit_lifetime(login, lifetime_ms.map(Duration::from_millis)),
                 };
                 return Ok((client, response));
             }
             Err(error) => error,
         };
+        self.reject(login, &error).await;
+        Err(match error {
+            SaslError::UnknownUser | SaslError::WrongPassword => {
+                LoginFailed::wrong_password(mechanism)
+            }
+            error => LoginFailed::new(mechanism, error.to_string()),
+        })
+    }
+
+    /// The `lifetime` of a credential, or `connections.max.reauth.ms` if that is shorter.
+    pub(super) fn limit_lifetime(
+        &self,
+        login: &Login,
+        lifetime: Option<Duration>,
+    ) -> Option<Duration> {
+        // MQTT has no way to ask a client to log in again.
+        let periodic_ms = (self.settings.reauthentication_ms)
+            .filter(|_| login.interface.protocol != Protocol::Mqtt);
+        let periodic = periodic_ms.map(Duration::from_millis);
+        lifetime.into_iter().chain(periodic).min()
+    }
+
+    /// Counts, records and delays a failed login.
+    pub(super) async fn reject(&self, login: &Login, error: &dyn std::fmt::Display) {
+        let mechanism = login.mechanism;
         let user =
             Some(&*login.user).filter(|user| self.users().credentials(user).next().is_some());
         self.counters
@@ -218,13 +284,6 @@ impl Security {
         self.audit
             .failed_login(client, user, format_args!("{mechanism}: {error}"));
         self.delay_failure().await;
-        let why = match error {
-            SaslError::UnknownUser | SaslError::WrongPassword => {
-                "invalid user name or password".to_owned()
-            }
-            error => error.to_string(),
-        };
-        Err(LoginFailed { mechanism, why })
     }
 
     async fn verify_password(

@@ -4,6 +4,8 @@
 //! [`Identity`] with the connection, and asks an [`Authorizer`] before each operation.
 
 mod counters;
+mod hook;
+mod hook_login;
 mod login;
 mod password_cache;
 
@@ -19,11 +21,13 @@ use highwater_runtime::task::Semaphore;
 use highwater_sasl::{Jwks, JwksError};
 use highwater_types::plant;
 
+use self::hook::LoginHook;
 use self::password_cache::PasswordCache;
 use crate::Broker;
 use crate::clients::connections::{Connections, Revocations};
 use crate::service::audit::AuditLog;
 pub use counters::SecurityCounters;
+pub use hook::{HookCounters, HookResponse, LoginService};
 pub use login::{Authenticated, Login, LoginFailed, Step};
 
 /// How many checks may be queued on [`highwater_runtime::Pool::Login`]. They keep the pool busy
@@ -39,6 +43,7 @@ pub struct Security {
     has_unknown_key: AtomicBool,
     checks: Semaphore,
     passwords: Arc<PasswordCache>,
+    hook: Option<LoginHook>,
     audit: Arc<AuditLog>,
     counters: SecurityCounters,
 }
@@ -47,6 +52,7 @@ impl Security {
     /// Uses the settings, users and ACLs of `broker`.
     pub fn new(broker: &Broker) -> Arc<Self> {
         let key = [(); 4].map(|()| broker.runtime().draw("password-cache").to_le_bytes());
+        let counters = SecurityCounters::default();
         Arc::new(Self {
             runtime: broker.runtime().clone(),
             metadata: broker.metadata().clone(),
@@ -55,8 +61,9 @@ impl Security {
             has_unknown_key: AtomicBool::new(false),
             checks: Semaphore::new(CHECKS_MAX),
             passwords: Arc::new(PasswordCache::new(key.concat())),
+            hook: LoginHook::new(broker, &counters.hook),
             audit: AuditLog::new(broker),
-            counters: SecurityCounters::default(),
+            counters,
         })
     }
 

@@ -129,7 +129,10 @@ async fn handshake(
     };
     let (runtime, arrived_at) = (hub.runtime(), hub.runtime().mono());
     let login = match exchange_limit {
-        None if client.listener.security.has_sasl() => {
+        // The login hook has a queue of its own, so that a slow service delays no other login.
+        None if client.listener.security.has_sasl()
+            && !login::uses_hook(hub, &input.buffered()[..len], client) =>
+        {
             hub.logins
                 .run(runtime, &Principal::address(client.peer.ip()), async || {
                     log_in(input, connect_timeout(hub)).await

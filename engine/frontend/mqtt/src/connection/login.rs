@@ -14,7 +14,9 @@ use bytes::{Bytes, BytesMut};
 use highwater_broker::{Accepted, Login, Step};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Interface;
-use highwater_protocol_mqtt::{Packet, Properties, Property, Reason, ReasonCode, Sender, Version};
+use highwater_protocol_mqtt::{
+    Connect, Packet, Properties, Property, Reason, ReasonCode, Sender, Version,
+};
 use highwater_runtime::Writer;
 use highwater_sasl::{Mechanism, as_jwt, bearer_message};
 
@@ -32,7 +34,7 @@ pub(super) struct LoggedIn {
     pub(super) exchange: Option<(Mechanism, Vec<u8>)>,
     /// The length of the AUTH packets that follow the CONNECT in the input.
     pub(super) auth_len: usize,
-    /// When the client's token expires, on the monotonic clock.
+    /// When the client's token or the decision of the login hook expires, on the monotonic clock.
     pub(super) expires_at: Option<Duration>,
 }
 
@@ -83,8 +85,7 @@ pub(super) async fn log_in(
         return Ok(without_exchange(identity));
     }
     if method.is_none()
-        && is_enabled(Mechanism::OAuthBearer.name())
-        && let Some(token) = connect.password.and_then(as_jwt)
+        && let Some(token) = token(&connect, client)
     {
         let (login, now) = (
             Login::new(client.interface(), Mechanism::OAuthBearer, *peer),
@@ -122,17 +123,41 @@ pub(super) async fn log_in(
         ),
         (None, Some(user)) => {
             let password = connect.password.unwrap_or_default();
-            return match security
-                .check_password(client.interface(), *peer, user, password)
-                .await
-            {
-                Ok(client) => Ok(without_exchange(client.identity)),
+            let login = Login::new(client.interface(), Mechanism::Plain, *peer)
+                .with_client_id(connect.client_id);
+            return match security.check_password(login, user, password).await {
+                Ok(client) => Ok(LoggedIn {
+                    expires_at: client.lifetime.map(|left| hub.runtime().mono() + left),
+                    ..without_exchange(client.identity)
+                }),
+                Err(failed) if failed.is_retriable() => Err(Some(ReasonCode::SERVER_UNAVAILABLE)),
                 Err(_) => Err(Some(ReasonCode::BAD_USER_NAME_OR_PASSWORD)),
             };
         }
     };
     fail(hub, client.interface(), *peer, why).await;
     Err(Some(reason))
+}
+
+/// The password of `connect`, if it is to be checked as a JWT.
+fn token<'a>(connect: &Connect<'a>, client: &Accepted) -> Option<&'a str> {
+    let mut enabled = client.listener.mechanisms.iter();
+    let password = connect.password?;
+    enabled
+        .any(|name| name == Mechanism::OAuthBearer.name())
+        .then(|| as_jwt(password))?
+}
+
+/// Whether the login hook decides the valid CONNECT `packet`, which has no authentication method.
+pub(super) fn uses_hook(hub: &Hub, packet: &[u8], client: &Accepted) -> bool {
+    let security = &hub.ctx.security;
+    if security.settings().login_hook.is_none() {
+        return false;
+    }
+    let connect = decode_connect(packet);
+    let user = connect.username.filter(|user| !user.is_empty());
+    user.is_some_and(|user| security.uses_login_hook(client.listener.protocol, user))
+        && token(&connect, client).is_none()
 }
 
 /// Runs the enhanced authentication that the CONNECT starts.
