@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use highwater_types::{
     LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkProgress, LinkSasl,
-    LinkTls, NamePatterns, Offset, PullProgress, PullStop, PushProgress, Secret, StoredProgress,
+    LinkTls, NamePatterns, Offset, PullProgress, PullStop, PushProgress, Secret, SourceEpoch,
+    StoredProgress,
 };
 
 use crate::{converted, fields, tagged};
@@ -79,10 +80,17 @@ fields!(PushProgress {
 });
 
 fields!(PullProgress {
-    source_epochs: Vec<(LeaderEpoch, Offset)>,
+    source_epochs: Vec<SourceEpoch>,
+    source_leader_epoch: Option<LeaderEpoch>,
     missed_count: u64,
     counted_end: Offset,
     stop: Option<PullStop>,
+});
+
+fields!(SourceEpoch {
+    epoch: Option<LeaderEpoch>,
+    start: Offset,
+    local_epoch: LeaderEpoch,
 });
 
 tagged!(PullStop {

@@ -58,7 +58,9 @@ pub use knob::{Knob, KnobValue, override_knobs};
 pub use link::{
     Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkSasl, LinkTls, NamePatterns,
 };
-pub use link_progress::{LinkProgress, PullProgress, PullStop, PushProgress, StoredProgress};
+pub use link_progress::{
+    LinkProgress, PullProgress, PullStop, PushProgress, SourceEpoch, StoredProgress,
+};
 pub use log_end::LogEndReport;
 pub use memory_budget::{Growth, MemoryBudget, MemoryUse, StateLimits};
 pub use memory_kind::{MemoryClass, MemoryKind};

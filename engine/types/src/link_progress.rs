@@ -45,15 +45,30 @@ pub struct PushProgress {
 /// What the leader of a mirrored partition needs besides its log, whose end is the position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PullProgress {
-    /// The source's latest leader epochs, each with the first offset that was copied from it, oldest
-    /// first. An entry is stored before that offset is appended (KIP-320).
-    pub source_epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The leader epochs of the latest copied batches, in the order in which they were stored.
+    pub source_epochs: Vec<SourceEpoch>,
+    /// The newest epoch of a source leader from which anything was copied. A leader with an older
+    /// one is deposed, and may lack those records although the source has not lost them.
+    pub source_leader_epoch: Option<LeaderEpoch>,
     /// The offsets that the source deleted before they were copied.
     pub missed_count: u64,
     /// Deleted offsets below this one were counted, or preceded the link.
     pub counted_end: Offset,
     /// Set once the partition no longer continues the source's log.
     pub stop: Option<PullStop>,
+}
+
+/// Says from which leader epoch of the source the offsets from `start` on were copied (KIP-320). It
+/// is stored before they are appended, and overrides earlier entries for those offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SourceEpoch {
+    /// The epoch in the source's batches; `None` if they have none.
+    pub epoch: Option<LeaderEpoch>,
+    /// The first offset. A gap belongs to the batch that follows it.
+    pub start: Offset,
+    /// The epoch of the local leader that stored it. It says nothing about the records that earlier
+    /// leaders have appended, which a replica may still have at the same offsets.
+    pub local_epoch: LeaderEpoch,
 }
 
 /// Why a mirrored partition has stopped for good. The operator deletes the topic here, or promotes it.

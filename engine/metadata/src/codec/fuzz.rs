@@ -330,7 +330,12 @@ pub(super) fn link_records() -> Vec<MetadataRecord> {
     ];
     let pulled = stops.map(|stop| {
         LinkProgress::Pull(PullProgress {
-            source_epochs: vec![(LeaderEpoch(1), Offset(2))],
+            source_epochs: vec![highwater_types::SourceEpoch {
+                epoch: Some(LeaderEpoch(1)),
+                start: Offset(2),
+                local_epoch: LeaderEpoch(6),
+            }],
+            source_leader_epoch: Some(LeaderEpoch(7)),
             missed_count: 3,
             counted_end: Offset(4),
             stop,
