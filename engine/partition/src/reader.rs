@@ -340,25 +340,29 @@ impl Reader<'_> {
         let (log, offsets) = (&state.log, state.offsets);
         let seed = log.crc_seed();
         let mut from = read.from;
-        loop {
+        let found = loop {
             if !may_block
                 && let Some(prefetch) = log.local().prefetch(&state.runtime, from, max_bytes)
             {
                 let load = PageCacheLoad(prefetch);
                 return Ok(Lookup::Cold { load, offsets });
             }
-            let next = log.skip_removed(from, read.limit);
+            // Stop where v2 batches begin, so that the next read returns those.
+            let limits = read.budget.encoded_limits();
+            let next_encoded =
+                limits.and_then(|limits| log.local().next_encoded_offset(from, limits));
+            let limit = next_encoded.map_or(read.limit, |offset| offset.min(read.limit));
+            let found = log.find(from, limit, max_bytes, at_least_one);
+            let next = match &found {
+                Ok(slice) if slice.starts_with_gaps() => log.skip_removed(from, read.limit),
+                _ => from,
+            };
             if next == from {
-                break;
+                break found;
             }
             from = next;
             state.runtime.mark("fetch.skipped-removed");
-        }
-        // Stop where v2 batches begin, so that the next read returns those.
-        let limits = read.budget.encoded_limits();
-        let next_encoded = limits.and_then(|limits| log.local().next_encoded_offset(from, limits));
-        let limit = next_encoded.map_or(read.limit, |offset| offset.min(read.limit));
-        let found = log.find(from, limit, max_bytes, at_least_one);
+        };
         let found = found.and_then(|slice| match read.aborted(&state, slice.end()) {
             Ok(known) if known.end < slice.end() => {
                 let shorter = log.find(from, known.end, max_bytes, at_least_one)?;

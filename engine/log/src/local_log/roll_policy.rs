@@ -24,7 +24,7 @@ const AGE_MS_PER_SEGMENT: u64 = 1_000;
 
 impl LocalLog {
     /// Whether the active segment must be rolled before `batch` is appended. Unless the log
-    /// `may_roll`, only the size limit of the format forces a roll.
+    /// `may_roll`, only the limits of the format force a roll.
     pub(crate) fn roll_is_due(&mut self, batch: &StagedBatch, may_roll: bool, now_ms: i64) -> bool {
         let segment = self.segments.active();
         if segment.is_empty() {
@@ -37,7 +37,7 @@ impl LocalLog {
             || grown > SEGMENT_BYTES_MAX
             || offsets > SEGMENT_OFFSETS_MAX
         {
-            return may_roll || grown > SEGMENT_BYTES_MAX;
+            return may_roll || grown > SEGMENT_BYTES_MAX || offsets > SEGMENT_OFFSETS_MAX;
         }
         if !may_roll {
             return false;

@@ -200,18 +200,14 @@ impl Log {
         }
     }
 
-    /// Returns the offset at which a read from `from` finds a record or marker, if compaction has
-    /// removed all up to there. If none is left below `limit`, returns an offset in the last batch,
+    /// Returns the offset at which a read from `from` finds a record or marker, if compaction or
+    /// a link has left a gap up to there. If none is left below `limit`, returns an offset in the last batch,
     /// so that the reader still reaches `limit`. Some clients never advance past a response that has
     /// only empty batches.
     #[must_use]
     pub fn skip_removed(&self, mut from: Offset, limit: Offset) -> Offset {
-        // A log that was imported from Kafka has placeholders before its first pass.
-        while from < self.compaction.state.end() || self.local.config.compaction.is_some() {
-            // The read that follows reports any error.
-            let Ok(found) = self.local.seek(self.local.segments.containing(from), from) else {
-                break;
-            };
+        // The read that follows reports any error.
+        while let Ok(found) = self.local.seek(self.local.segments.containing(from), from) {
             if found.head.end_offset() >= limit
                 || found.has_frame_from(from, self.local.dir.crc_seed)
             {

@@ -2,7 +2,7 @@
 //! offset up to a limit.
 
 use bytes::Bytes;
-use highwater_record::{CrcSeed, StoredBatch};
+use highwater_record::{BatchKind, CrcSeed, StoredBatch};
 use highwater_runtime::FileBackend;
 use highwater_types::{Offset, Position, SegmentNo};
 
@@ -20,6 +20,7 @@ use crate::verified::VerifiedRanges;
 #[derive(Debug)]
 pub struct UnverifiedSlice {
     slice: ReadSlice,
+    starts_with_gaps: bool,
     /// `None` if this process wrote the bytes or verified them recently.
     unchecked: Option<Unchecked>,
 }
@@ -116,6 +117,7 @@ impl Log {
                 segment: segment.no,
                 position: Position(segment.len),
             },
+            starts_with_gaps: false,
             unchecked: None,
         };
         if from >= limit {
@@ -123,8 +125,13 @@ impl Log {
         }
         let first = self.local.seek(segment, from)?;
         let fits = at_least_one || first.head.len() <= max_bytes;
+        let facts = &first.head.facts;
+        let starts_with_gaps = facts.kind == BatchKind::Placeholder || facts.has_gaps();
         if !fits || first.head.end_offset() > limit {
-            return Ok(empty);
+            return Ok(UnverifiedSlice {
+                starts_with_gaps,
+                ..empty
+            });
         }
         let (base, at) = (first.head.base_offset(), first.at);
         let max_bytes = match segment.packed {
@@ -152,7 +159,11 @@ impl Log {
             seed: self.local.dir.crc_seed,
             verified,
         });
-        Ok(UnverifiedSlice { slice, unchecked })
+        Ok(UnverifiedSlice {
+            slice,
+            starts_with_gaps,
+            unchecked,
+        })
     }
 }
 
@@ -198,6 +209,13 @@ impl UnverifiedSlice {
         self.slice.end
     }
 
+    /// Whether the batch at the requested offset has offsets without records: see
+    /// [`Log::skip_removed`].
+    #[must_use]
+    pub fn starts_with_gaps(&self) -> bool {
+        self.starts_with_gaps
+    }
+
     /// Returns the bytes without verifying them. The caller must verify every frame that it serves,
     /// and that each batch starts where the previous one ends.
     #[must_use]
@@ -233,6 +251,7 @@ impl UnverifiedSlice {
         let Self {
             mut slice,
             unchecked,
+            ..
         } = self;
         let Some(Unchecked {
             path,
