@@ -150,8 +150,19 @@ pub fn decode(wire: &[u8], limits: &Limits, scratch: &mut Scratch) -> Result<Dec
         });
     }
     check_crc(wire, &header)?;
-    let codec = check(&header, payload.len(), limits)?;
-    let mut records = Records::new(&header, limits, reserve(&header, payload.len(), codec));
+    decode_records(&header, payload, limits, scratch)
+}
+
+/// Converts the batch with `header` and the records in `payload`. The caller has checked its CRC.
+pub(super) fn decode_records(
+    header: &BatchHeader,
+    payload: &[u8],
+    limits: &Limits,
+    scratch: &mut Scratch,
+) -> Result<Decoded, BatchError> {
+    let wire_len = header.wire_len();
+    let codec = check(header, payload.len(), limits)?;
+    let mut records = Records::new(header, limits, reserve(header, payload.len(), codec));
     match codec {
         Codec::None => records.push_all(payload)?,
         _ => {
@@ -164,7 +175,7 @@ pub fn decode(wire: &[u8], limits: &Limits, scratch: &mut Scratch) -> Result<Dec
                 inflate.is_single_stream() && framing::is_portable(codec, payload);
         }
     }
-    records.finish(&header, codec, wire_len)
+    records.finish(header, codec, wire_len)
 }
 
 /// The length of the shortest message in any format, in bytes.
@@ -184,7 +195,7 @@ fn check_trailing(rest: &[u8]) -> Result<(), BatchError> {
     }
 }
 
-fn check_crc(wire: &[u8], header: &BatchHeader) -> Result<(), BatchError> {
+pub(super) fn check_crc(wire: &[u8], header: &BatchHeader) -> Result<(), BatchError> {
     let computed = crc::crc32c(&wire[at::ATTRIBUTES..]);
     let claimed = header.crc;
     if computed == claimed {
@@ -258,7 +269,7 @@ fn has_large_records(header: &BatchHeader, payload_len: usize) -> bool {
 }
 
 /// Size overhead of a frame over the record on the wire, in bytes, rounded up.
-const FRAME_EXTRA_BYTES: usize = 48;
+pub(super) const FRAME_EXTRA_BYTES: usize = 48;
 
 /// Returns the number of bytes to reserve for the frames. A compressed batch's record count is
 /// untrusted, so the result is bounded by the compressed length.
@@ -338,10 +349,7 @@ impl Records {
             && attributes & attribute::CODEC == 0
             && limits.timestamps != Timestamps::Append
         {
-            // Combining is an XOR, so doing it again takes the header out of the batch's CRC.
-            let header_crc = crc::crc32c(&header.encoded()[at::ATTRIBUTES..]);
-            let records_len = header.wire_len() - HEADER_BYTES;
-            builder.set_records_crc(crc::combine(header_crc, header.crc, records_len));
+            builder.set_records_crc(header.combine_crc(header.crc));
         }
         Self {
             builder,

@@ -3,10 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::{WireBatch, WireRecord};
-
-/// The attribute bit of a batch that is part of a transaction.
-const TRANSACTIONAL: u16 = 1 << 4;
+use super::attribute::{CONTROL, TRANSACTIONAL};
+use super::{BatchHeader, WireBatch, WireRecord};
 
 /// An entry of a Fetch response's `aborted_transactions`.
 #[derive(Clone, Copy, Debug)]
@@ -15,6 +13,43 @@ pub struct Aborted {
     pub producer_id: i64,
     /// The offset of its first record.
     pub first_offset: i64,
+}
+
+/// Selects the batches of one fetch result that a `read_committed` consumer passes on. An aborted
+/// transaction extends from its first offset to its producer's next marker.
+///
+/// Source: KIP-98.
+#[derive(Debug)]
+pub(super) struct CommittedFilter {
+    /// The aborted transactions that have not begun, the earliest last.
+    later: Vec<Aborted>,
+    /// The producers whose current transaction is aborted.
+    aborting: BTreeSet<i64>,
+}
+
+impl CommittedFilter {
+    pub(super) fn new(mut aborted: Vec<Aborted>) -> Self {
+        aborted.sort_by_key(|one| Reverse(one.first_offset));
+        Self {
+            later: aborted,
+            aborting: BTreeSet::new(),
+        }
+    }
+
+    /// Whether the next batch is neither a marker nor aborted. A batch may be passed repeatedly.
+    pub(super) fn keeps(&mut self, header: &BatchHeader) -> bool {
+        let last = header
+            .base_offset
+            .saturating_add(header.last_offset_delta.into());
+        while let Some(started) = self.later.pop_if(|one| one.first_offset <= last) {
+            self.aborting.insert(started.producer_id);
+        }
+        if header.attributes & CONTROL != 0 {
+            self.aborting.remove(&header.producer_id);
+            return false;
+        }
+        header.attributes & TRANSACTIONAL == 0 || !self.aborting.contains(&header.producer_id)
+    }
 }
 
 /// The fetch result for one partition.
@@ -42,22 +77,12 @@ impl Fetched {
         }
     }
 
-    /// Adds the records of `batches`, except those of the `aborted` transactions. An aborted
-    /// transaction extends from its first offset to its producer's next marker.
-    ///
-    /// Source: KIP-98.
-    pub fn with_batches(mut self, batches: Vec<WireBatch>, mut aborted: Vec<Aborted>) -> Self {
-        aborted.sort_by_key(|one| Reverse(one.first_offset));
-        let mut aborting = BTreeSet::new();
+    /// Adds the records of `batches`, except markers and those of the `aborted` transactions.
+    pub fn with_batches(mut self, batches: Vec<WireBatch>, aborted: Vec<Aborted>) -> Self {
+        let mut filter = CommittedFilter::new(aborted);
         for batch in batches {
-            let (producer, end) = (batch.header.producer_id, batch.end_offset());
-            while let Some(started) = aborted.pop_if(|one| one.first_offset < end) {
-                aborting.insert(started.producer_id);
-            }
-            let is_transactional = batch.header.attributes & TRANSACTIONAL != 0;
-            if batch.is_control() {
-                aborting.remove(&producer);
-            } else if !(is_transactional && aborting.contains(&producer)) {
+            let end = batch.end_offset();
+            if filter.keeps(&batch.header) {
                 let from = self.next_offset;
                 let records = batch.records.into_iter();
                 self.records
@@ -75,7 +100,7 @@ mod tests {
 
     use super::*;
 
-    const CONTROL: u16 = TRANSACTIONAL | 1 << 5;
+    const CONTROL: u16 = TRANSACTIONAL | super::CONTROL;
 
     /// A batch of `producer` that spans `range` and has records at `offsets`.
     fn batch(producer: i64, bits: u16, range: RangeInclusive<i64>, offsets: &[i64]) -> WireBatch {

@@ -150,6 +150,13 @@ impl BatchHeader {
         Codec::from_wire(wire).ok_or(BatchError::UnknownCodec(wire))
     }
 
+    /// Returns the CRC of the whole batch, given that of its records. Combining is an XOR, so it also
+    /// returns the CRC of the records, given that of the batch.
+    pub(super) fn combine_crc(&self, other: u32) -> u32 {
+        let own = crc::crc32c(&self.encoded()[at::ATTRIBUTES..]);
+        crc::combine(own, other, self.wire_len() - HEADER_BYTES)
+    }
+
     /// Serializes the header, using the length and CRC fields as they are.
     pub(super) fn encoded(&self) -> [u8; HEADER_BYTES] {
         let mut out = BytesMut::with_capacity(HEADER_BYTES);

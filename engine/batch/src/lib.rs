@@ -5,7 +5,8 @@
 //! response, [`encode`] converts stored batches back to v2 batches. If the producer's original
 //! batch is still in memory, has the same content and is in a form that every client can read,
 //! [`original`] patches and serves that instead. [`Compressor`] applies a codec, and
-//! [`restore()`] converts a batch of a packed block back to its frames.
+//! [`restore()`] converts a batch of a packed block back to its frames. [`mirror`] converts the
+//! batches that a link has fetched from another cluster.
 //!
 //! ```text
 //! base_offset i64 | batch_len i32 | leader_epoch i32 | magic i8 (2) | crc u32
@@ -26,6 +27,7 @@ mod fetched;
 mod framing;
 mod header;
 mod inflate;
+pub mod mirror;
 pub mod original;
 mod outgoing_record;
 mod read;

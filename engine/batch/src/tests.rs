@@ -10,6 +10,7 @@ use super::compress::snappy_raw;
 use super::*;
 
 mod compression;
+mod mirroring;
 mod portability;
 mod rejections;
 mod round_trip;

@@ -171,7 +171,7 @@ impl BatchBuilder {
             u32::try_from(self.frames.len()).expect("validation limits a batch to under 4 GiB");
         self.facts.last_delta = self.facts.record_count - 1;
         self.facts.wire_len = wire_len::narrow(self.wire_len);
-        StagedBatch::new(self.frames, self.facts)
+        StagedBatch::new(self.frames, self.facts, None)
     }
 }
 

@@ -29,8 +29,8 @@ pub struct SparseHeader {
     pub marker: Option<TransactionMarker>,
 }
 
-/// Appends one batch in its on-disk form to a buffer, for an import. The buffer is valid only after
-/// [`SparseBuilder::finish`], and nothing else may change it until then.
+/// Appends one batch in its on-disk form to a buffer, for an import or a link. The buffer is valid
+/// only after [`SparseBuilder::finish`], and nothing else may change it until then.
 #[derive(Debug)]
 pub struct SparseBuilder {
     seed: CrcSeed,
@@ -135,6 +135,21 @@ impl SparseBuilder {
     /// # Panics
     /// Unless the batch has between 1 and 2^31 offsets, which include those of all its records.
     pub fn finish(mut self, end: Offset, out: &mut BytesMut) {
+        self.seal(end, out);
+    }
+
+    /// Like [`SparseBuilder::finish`], but returns a batch that a leader can append.
+    ///
+    /// # Panics
+    /// Also if the batch has no records.
+    #[must_use]
+    pub fn into_staged(mut self, end: Offset, mut out: BytesMut) -> StagedBatch {
+        assert!(self.facts.record_count > 0, "the batch has no records");
+        self.seal(end, &mut out);
+        StagedBatch::new(out.split_off(self.at), self.facts, Some(self.seed))
+    }
+
+    fn seal(&mut self, end: Offset, out: &mut BytesMut) {
         let count = end.since(self.base);
         assert!((1..=1 << 31).contains(&count), "a batch of {count} offsets");
         assert!(end >= self.next, "{end} is below {}", self.next);
@@ -143,7 +158,7 @@ impl SparseBuilder {
             let mut placeholder = StagedBatch::placeholder(&BatchFacts {
                 attributes: self.facts.attributes & BatchFacts::NO_LEADER_EPOCH,
                 delete_horizon: None,
-                ..self.facts
+                ..self.facts.clone()
             });
             placeholder.assign(self.seed, self.base, self.facts.leader_epoch);
             return out.extend_from_slice(placeholder.bytes());

@@ -29,13 +29,26 @@ impl std::fmt::Debug for StagedBatch {
 }
 
 impl StagedBatch {
-    /// Wraps `frames`, whose CRCs have no location mask yet.
-    pub(crate) fn new(frames: BytesMut, facts: BatchFacts) -> Self {
+    /// Wraps `frames`, whose CRCs have the location masks of `seed`, or none yet.
+    pub(crate) fn new(frames: BytesMut, facts: BatchFacts, seed: Option<CrcSeed>) -> Self {
         Self {
             frames,
             facts,
-            seed: None,
+            seed,
         }
+    }
+
+    /// Creates a placeholder for `count` offsets without records.
+    ///
+    /// # Panics
+    /// Unless `count` is between 1 and 2^31.
+    #[must_use]
+    pub fn gap(count: u64) -> Self {
+        assert!((1..=1 << 31).contains(&count), "a batch of {count} offsets");
+        Self::placeholder(&BatchFacts {
+            last_delta: (count - 1) as u32,
+            ..empty_facts(BatchKind::Placeholder)
+        })
     }
 
     /// Creates a placeholder batch: one frame that has no application record and occupies one
@@ -211,15 +224,17 @@ impl StagedBatch {
 
     /// Assigns offsets starting at `base` and the leader epoch, and binds the frame CRCs to them
     /// and to the partition of `seed`. May be called again after a failed append; the last call
-    /// wins.
+    /// wins. The gaps between the records are preserved.
     pub fn assign(&mut self, seed: CrcSeed, base: Offset, epoch: LeaderEpoch) {
         let old_seed = self.seed.replace(seed);
         let old_epoch = std::mem::replace(&mut self.facts.leader_epoch, epoch);
         let first = base.plus(u64::from(self.facts.base_delta));
+        let old_first = self.facts.has_gaps().then(|| offset_of(&self.frames));
         let mut start = seal_first_frame(&mut self.frames, &self.facts, seed, first);
-        let mut offset = first.0 + 1;
+        let mut count = 1;
         while start < self.frames.len() {
             let frame = &mut self.frames[start..];
+            let offset = first.0 + old_first.map_or(count, |old| offset_of(frame).since(old));
             let mut mask = seed.mask(Offset(offset), Some(epoch));
             if let Some(old_seed) = old_seed {
                 mask ^= old_seed.mask(offset_of(frame), Some(old_epoch));
@@ -227,11 +242,11 @@ impl StagedBatch {
             frame[..at::TOTAL_LEN].copy_from_slice(&offset.to_be_bytes());
             frame::toggle_mask(frame, mask);
             start += FIXED_BYTES + read_u32(frame, at::TOTAL_LEN) as usize;
-            offset += 1;
+            count += 1;
         }
         assert_eq!(
-            offset,
-            first.0 + u64::from(self.facts.record_count),
+            count,
+            u64::from(self.facts.record_count),
             "one offset per record"
         );
     }
