@@ -180,6 +180,14 @@ impl Partition {
 impl ReplicaState {
     /// Checks that the partition can accept a produce with `acks`.
     pub(crate) fn check_may_append(&self, acks: Acks) -> Result<(), ProduceError> {
+        if self.is_mirrored && self.role.is_leader() {
+            return Err(ProduceError::Mirrored);
+        }
+        self.check_leader(acks)
+    }
+
+    /// Checks that this replica is a leader that can accept records with `acks`, from any writer.
+    pub(crate) fn check_leader(&self, acks: Acks) -> Result<(), ProduceError> {
         match self.lifecycle.status() {
             Status::Online => {}
             Status::Offline(why) => return Err(ProduceError::Offline(why.clone())),

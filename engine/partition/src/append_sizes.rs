@@ -56,6 +56,12 @@ impl AppendSizes {
         self.entries.is_empty()
     }
 
+    /// The size of the uncommitted appends. After a truncation it is too high until the next commit.
+    pub(crate) fn uncommitted_len(&self) -> u64 {
+        let last = self.entries.back();
+        last.map_or(0, |entry| entry.appended_bytes - self.committed_bytes)
+    }
+
     /// Drops the entries above `end` after the log was truncated.
     pub(crate) fn truncate(&mut self, end: Offset) {
         while self.entries.pop_back_if(|entry| entry.end > end).is_some() {}

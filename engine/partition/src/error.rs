@@ -31,6 +31,9 @@ pub enum ProduceError {
         "the transaction coordinator has not confirmed that the partition is in the transaction"
     )]
     Unverified,
+    /// Only a link appends to the partition, until the link is promoted. Do not retry.
+    #[error("the topic is read-only, because a link mirrors it from another cluster")]
+    Mirrored,
     /// The marker belongs to a transaction that has ended before. Do not send it again.
     #[error("the producer has begun a later transaction")]
     LateMarker,

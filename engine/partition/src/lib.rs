@@ -50,6 +50,7 @@ mod leader_transfer;
 mod lifecycle;
 mod lost_ranges;
 mod metrics;
+mod mirror;
 mod offsets;
 mod packing;
 mod packing_pressure;

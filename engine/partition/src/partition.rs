@@ -77,6 +77,8 @@ impl PartitionConfig {
 ///   [`Self::fail_delayed_produces`]
 /// - **Transactions:** [`Self::begin_verification`], [`Self::append_marker`],
 ///   [`Self::aborted_transactions`]
+/// - **Mirror another cluster:** [`Self::set_mirrored`], [`Self::is_mirrored`],
+///   [`Self::append_mirrored`], [`Self::uncommitted_len`]
 /// - **Fsync:** [`Self::flush`], [`Self::sync_now`], [`Self::await_synced`],
 ///   [`Self::retry_stalled_sync`]
 /// - **Fetch:** [`Self::leader_reader`], [`Self::replica_reader`], [`Self::park`],

@@ -55,6 +55,8 @@ pub(crate) struct ReplicaState {
     pub(crate) role: Role,
     /// Whether the metadata lists this replica in the ISR.
     pub(crate) is_in_sync: bool,
+    /// Whether a link appends instead of the clients: see [`Partition::set_mirrored`].
+    pub(crate) is_mirrored: bool,
     /// When the pending timer of [`ReplicaState::refetch_after`] fires.
     pub(crate) refetch_at: Option<Duration>,
     pub(crate) offsets: Offsets,
@@ -103,6 +105,7 @@ impl ReplicaState {
             unclean_epoch: LeaderEpoch(0),
             role: Role::Idle,
             is_in_sync: false,
+            is_mirrored: false,
             refetch_at: None,
             offsets,
             delayed_produces: DelayedProduces::default(),

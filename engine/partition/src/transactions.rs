@@ -102,7 +102,18 @@ impl Partition {
         if fence.is_some_and(|epoch| epoch != state.epoch) {
             return Err(ProduceError::NotLeader);
         }
-        state.check_may_append(Acks::All)?;
+        state.check_leader(Acks::All)?;
+        // The transaction's batches were rejected, and a marker would take an offset of the source.
+        if state.is_mirrored
+            && state
+                .log
+                .producers()
+                .open_transaction(end.producer.id)
+                .is_none()
+        {
+            state.verifications.ended(end.producer.id, end.sequence);
+            return Ok(Ack::Done);
+        }
         self.runtime
             .observe(|| Observation::Marker(self.key(), end));
         let (producer, sequence) = (end.producer.id, end.sequence);

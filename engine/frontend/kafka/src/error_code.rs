@@ -97,7 +97,7 @@ impl WireCode for highwater_broker::access::AppendRejection {
             Self::TooLarge(_) => ResponseError::MessageTooLarge,
             // Producers treat a sequence error as fatal, so it must not be returned.
             Self::LeaseExpired => ResponseError::NotLeaderOrFollower,
-            Self::TooManyProducers(_) => ResponseError::PolicyViolation,
+            Self::TooManyProducers(_) | Self::Mirrored(_) => ResponseError::PolicyViolation,
             Self::Partition(error) => error.wire(),
         }
     }
@@ -164,6 +164,7 @@ impl WireCode for ProduceError {
             Self::Offline(_) => ResponseError::KafkaStorageError,
             // Every producer retries this without refreshing its metadata (KIP-890).
             Self::Unverified => ResponseError::NotEnoughReplicas,
+            Self::Mirrored => ResponseError::PolicyViolation,
             Self::LateMarker => ResponseError::TransactionCoordinatorFenced,
         }
     }

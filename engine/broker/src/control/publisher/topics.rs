@@ -88,7 +88,18 @@ impl MetadataPublisher {
             MetadataRecord::TopicDeleted { id }
             | MetadataRecord::PartitionsAdded { id, .. }
             | MetadataRecord::PartitionChanged { id, .. }
-            | MetadataRecord::TopicConfigured { id, .. } => drop(delta.topics.insert(*id)),
+            | MetadataRecord::TopicConfigured { id, .. }
+            | MetadataRecord::MirrorAdded { topic: id, .. } => drop(delta.topics.insert(*id)),
+            // The metadata no longer says which topics the link has mirrored.
+            MetadataRecord::LinkRemoved { .. } => {
+                let catalog = ctx.catalog();
+                let mirrored = catalog
+                    .partitions()
+                    .filter(|partition| partition.is_mirrored());
+                delta
+                    .topics
+                    .extend(mirrored.map(|partition| partition.key().topic));
+            }
             MetadataRecord::BrokerConfigured { .. } => delta.has_broker_settings = true,
             MetadataRecord::BrokerRegistered { broker } => {
                 // The broker registers its own address, which replaces any that was known.
@@ -134,8 +145,6 @@ impl MetadataPublisher {
             | MetadataRecord::ReplicationTargetsChanged { .. }
             | MetadataRecord::TiersReleased { .. }
             | MetadataRecord::LinkChanged { .. }
-            | MetadataRecord::LinkRemoved { .. }
-            | MetadataRecord::MirrorAdded { .. }
             | MetadataRecord::LinkProgressed { .. }
             | MetadataRecord::BackupsChanged { .. } => {}
         }
@@ -212,8 +221,9 @@ impl MetadataPublisher {
             let is_assigned = state.replicas.contains(&ctx.metadata.broker());
             match (&entry.partitions[index], is_assigned) {
                 // Becomes the leader or a follower, or applies a new ISR.
-                (HostedPartition::Online(partition), true) => partition
-                    .apply_partition_state(state, ctx.metadata.state().tier(partition.key())),
+                (HostedPartition::Online(partition), true) => {
+                    self.logs.apply_state(partition, state)
+                }
                 (HostedPartition::None, true) => {
                     let hosted = self.create_partition(&entry, index, state).await;
                     changes.created.extend(hosted.online().cloned());
@@ -267,7 +277,7 @@ impl MetadataPublisher {
                 let (runtime, kv, me) = (&ctx.runtime, ctx.kv.as_ref(), ctx.metadata.broker());
                 let partition = Partition::new(me, runtime, kv, log, config);
                 partition.record_loss(&recovery);
-                partition.apply_partition_state(state, ctx.metadata.state().tier(partition.key()));
+                self.logs.apply_state(&partition, state);
                 HostedPartition::Online(partition)
             }
             Err(error) => {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_log::{Log, LogError, OpenOptions, RecoveryReport};
-use highwater_metadata::Topic;
+use highwater_metadata::{PartitionState, Topic};
 use highwater_partition::{Partition, Status};
 use highwater_runtime::{DiskErrorKind, Lock};
 use highwater_types::{Knob, LeaderEpoch, ProducerId, TopicIdPartition, TopicPartition, plant};
@@ -145,8 +145,7 @@ impl LogManager {
                 }
                 plant!("lost-head-unreported" => let recovery = Default::default());
                 partition.record_loss(&recovery);
-                partition
-                    .apply_partition_state(state, self.ctx.metadata.state().tier(partition.key()));
+                self.apply_state(&partition, state);
                 Some(partition)
             }
             Err(error) => {
@@ -158,6 +157,16 @@ impl LogManager {
                 None
             }
         }
+    }
+
+    /// Gives `partition` the role that `state` names. A mirrored replica is read-only before it leads.
+    pub(crate) fn apply_state(&self, partition: &Arc<Partition>, state: &PartitionState) {
+        let (metadata, key) = (self.ctx.metadata.state(), partition.key());
+        // A topic that was deleted meanwhile does not become writable.
+        if metadata.topic_by_id(key.topic).is_some() {
+            partition.set_mirrored(metadata.links().mirror(key.topic).is_some());
+        }
+        partition.apply_partition_state(state, metadata.tier(key));
     }
 
     /// Opens the log of the partition `name`, or creates it if its directory is missing or belongs

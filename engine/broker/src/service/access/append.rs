@@ -13,12 +13,12 @@ use highwater_record::{CrcSeed, StagedBatch};
 use highwater_runtime::WriteClass;
 use highwater_types::{LimitExceeded, Principal, ProducerId, TopicIdPartition};
 
-use super::routing_epoch;
+use super::{MirroredTopic, routing_epoch};
 use crate::Broker;
 
 /// Maximum size of a stored batch. Followers fetch a batch whole, in one message with other
 /// records.
-const STORED_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - (8 << 20);
+pub(super) const STORED_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - (8 << 20);
 
 /// Why a batch was not appended.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +39,9 @@ pub enum AppendRejection {
     /// The producer is new in the partition, and its user has too many.
     #[error("{0}. Reuse producers, raise that limit, or wait for producer.eviction.min.idle.ms")]
     TooManyProducers(Box<LimitExceeded>),
+    /// A link mirrors the topic; a retry fails too.
+    #[error(transparent)]
+    Mirrored(MirroredTopic),
     /// The partition rejected the batch.
     #[error(transparent)]
     Partition(ProduceError),
@@ -72,6 +75,16 @@ pub fn append_to_leader(
 pub fn awaits_packer(broker: &Broker, partition: &Partition, settings: &TopicSettings) -> bool {
     let is_disk_short = broker.disk_space().packer.disk_pressure() == Pressure::Critical;
     (is_disk_short || settings.is_in_budget) && partition.awaits_packer()
+}
+
+/// Whether a writer that can wait should, until retention or the packer has freed space.
+pub(super) fn awaits_space(
+    broker: &Broker,
+    partition: &Partition,
+    settings: &TopicSettings,
+) -> bool {
+    settings.is_in_budget && broker.ctx.budget.is_throttled(partition.key())
+        || awaits_packer(broker, partition, settings)
 }
 
 /// Charges for the state that the producer `id` of `sender` is about to get in one partition.
@@ -144,6 +157,13 @@ fn append_with_space(
             broker.runtime().mark("produce.lease-expired");
             Err(AppendRejection::LeaseExpired)
         }
+        Err(ProduceError::Mirrored) => {
+            broker.runtime().mark("link.write-rejected");
+            // Without a link in the metadata, the replica is about to become writable.
+            let mirrored = MirroredTopic::find(broker, partition.key().topic);
+            let retry = AppendRejection::Partition(ProduceError::NotLeader);
+            Err(mirrored.map_or(retry, AppendRejection::Mirrored))
+        }
         appended => appended.map_err(AppendRejection::Partition),
     }
 }
@@ -178,9 +198,7 @@ pub(super) fn append_and_commit(
         let settings = &topic.settings;
         let appended = if uses_reserve && broker.disk_space().admits(WriteClass::Wills, 0) {
             append_with_space(broker, partition, settings, batch, None, Acks::All, None)
-        } else if settings.is_in_budget && broker.ctx.budget.is_throttled(key)
-            || awaits_packer(broker, partition, settings)
-        {
+        } else if awaits_space(broker, partition, settings) {
             // The sender retries, and stops reading from its clients meanwhile.
             broker.runtime().mark("budget.throttled");
             Err(AppendRejection::DiskFull)
@@ -218,7 +236,7 @@ pub(super) fn append_and_commit(
             {
                 Ok(AppendOutcome::SequenceGap)
             }
-            Some(Err(error @ AppendRejection::TooLarge(_))) => {
+            Some(Err(error @ (AppendRejection::TooLarge(_) | AppendRejection::Mirrored(_)))) => {
                 Err(PeerRejection::Impossible(error.to_string()))
             }
             Some(Err(error)) => Err(PeerRejection::unavailable(error)),

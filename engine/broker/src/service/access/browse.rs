@@ -249,7 +249,9 @@ pub(crate) async fn handle_append_once(
     };
     let appended = match appended {
         Ok(appended) => appended,
-        Err(error @ AppendRejection::TooLarge(_)) => return impossible(error.to_string()),
+        Err(error @ (AppendRejection::TooLarge(_) | AppendRejection::Mirrored(_))) => {
+            return impossible(error.to_string());
+        }
         // Recovery may find the batch of a failed write.
         Err(AppendRejection::Partition(error @ ProduceError::Log(AppendError::Failed(_)))) => {
             return Ok(Err(error.to_string()));

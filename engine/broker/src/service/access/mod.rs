@@ -15,6 +15,7 @@ mod cached_read;
 mod controller;
 mod live_offsets;
 pub mod message_topics;
+mod mirrored;
 mod read;
 mod read_by_key;
 mod router;
@@ -39,6 +40,7 @@ pub use controller::{
     ProducerIdError, create_topics, next_producer_id, next_producer_id_of, rejected_topics,
 };
 pub use live_offsets::LiveOffsets;
+pub use mirrored::{MirroredTopic, append_mirrored};
 pub use read::{RESPONSE_TIMEOUT, ReadFailure, Records, read_local, read_uncommitted};
 use read::{handle_committed_end, handle_read};
 pub use read_by_key::read_by_key;

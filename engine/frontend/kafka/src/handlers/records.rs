@@ -11,7 +11,7 @@ use highwater_protocol_kafka::message::messages::delete_records_response::{
 };
 use highwater_protocol_kafka::message::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use highwater_runtime::task::timeout;
-use highwater_types::Offset;
+use highwater_types::{LinkDirection, Offset};
 
 use crate::KafkaFrontend;
 use crate::context::Context;
@@ -111,6 +111,9 @@ async fn delete_one(
     if policy.is_some_and(|policy| policy.compact && !policy.delete) {
         return Err(ResponseError::PolicyViolation);
     }
+    if follows_deletions(broker, &partition) {
+        return Err(ResponseError::PolicyViolation);
+    }
     let to = match (offset, Offset::from_wire(offset)) {
         (HIGH_WATERMARK, _) => None,
         (_, Some(offset)) => Some(offset),
@@ -130,6 +133,22 @@ async fn delete_one(
         }
         Err(error) => Err(error.wire()),
     }
+}
+
+/// Whether a link mirrors `partition`, and keeps its log start offset equal to the source's.
+fn follows_deletions(broker: &Broker, partition: &Partition) -> bool {
+    let state = broker.metadata().state();
+    let mirror = state.links().mirror(partition.key().topic);
+    let link = mirror.and_then(|mirror| state.links().get(mirror.link));
+    link.is_some_and(|link| {
+        matches!(
+            link.definition.direction,
+            LinkDirection::Pull {
+                follows_deletions: true,
+                ..
+            }
+        )
+    })
 }
 
 /// Waits until no front end needs the records before `to`, where `None` is the high watermark.
