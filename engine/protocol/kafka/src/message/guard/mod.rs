@@ -9,9 +9,13 @@
 //! ([`COST_FREE_BYTES`]). Finally it limits the number of elements ([`ELEMENTS_MAX`]), since each
 //! costs work and most get their own response entry. A handler may compare a topic name once for
 //! each of its partitions, so their product is limited too ([`NAMED_BYTES_MAX`]).
+//!
+//! The responses of other brokers get the same walk, in [`decode_response`].
 
+mod response;
+mod responses;
 pub mod sample;
-pub(super) mod schema;
+mod schema;
 mod schemas;
 
 use bytes::Bytes;
@@ -20,6 +24,10 @@ use self::schema::{Field, Kind, Tag};
 use super::api::{self, ApiKey};
 use super::error::{Malformed, MalformedReason};
 use super::reader::Reader;
+
+pub use response::{
+    RESPONSE_COST_FACTOR, decode_response, response_apis, response_versions, split_response,
+};
 
 /// How many times its own length a body may take in memory, beyond [`COST_FREE_BYTES`].
 pub const COST_FACTOR: usize = 8;
@@ -49,7 +57,7 @@ const ARRAY_COST: usize = 16;
 /// [`Malformed`] if the body is truncated, is inconsistent, or would take far more memory than its
 /// size. It must not be decoded.
 pub fn check(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed> {
-    walk(schemas::of(key), key, version, body).map(|walk| walk.reader.at())
+    walk_request(key, version, body).map(|walk| walk.reader.at())
 }
 
 /// Returns the number of elements in a request body, over all arrays and unknown tags.
@@ -57,17 +65,16 @@ pub fn check(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed
 /// # Errors
 /// As [`check`].
 pub fn element_count(key: ApiKey, version: i16, body: &Bytes) -> Result<usize, Malformed> {
-    walk(schemas::of(key), key, version, body).map(|walk| walk.elements)
+    walk_request(key, version, body).map(|walk| walk.elements)
 }
 
-/// Like [`check`], for a message of `key` that is not its request.
-pub(super) fn check_as(
-    schema: &'static schema::Struct,
-    key: ApiKey,
-    version: i16,
-    body: &Bytes,
-) -> Result<(), Malformed> {
-    walk(schema, key, version, body).map(drop)
+fn walk_request(key: ApiKey, version: i16, body: &Bytes) -> Result<Walk<'_>, Malformed> {
+    let limits = Limits {
+        cost: COST_FREE_BYTES + body.len().saturating_mul(COST_FACTOR),
+        elements: ELEMENTS_MAX,
+        named_bytes: NAMED_BYTES_MAX,
+    };
+    walk(schemas::of(key), key, version, body, limits)
 }
 
 fn walk<'a>(
@@ -75,16 +82,14 @@ fn walk<'a>(
     key: ApiKey,
     version: i16,
     body: &'a Bytes,
+    limits: Limits,
 ) -> Result<Walk<'a>, Malformed> {
-    let flexible = api::of(key).is_flexible(version);
-    let budget = COST_FREE_BYTES + body.len().saturating_mul(COST_FACTOR);
-    let reader = Reader::new(body);
     let mut walk = Walk {
-        reader,
+        reader: Reader::new(body),
         version,
-        flexible,
+        flexible: api::of(key).is_flexible(version),
+        limits,
         cost: 0,
-        budget,
         elements: 0,
         named_bytes: 0,
     };
@@ -92,13 +97,20 @@ fn walk<'a>(
     Ok(walk)
 }
 
-/// The state of one pass over a request body.
+/// The highest values of the counters of a [`Walk`].
+struct Limits {
+    cost: usize,
+    elements: usize,
+    named_bytes: usize,
+}
+
+/// The state of one pass over a body.
 struct Walk<'a> {
     reader: Reader<'a>,
     version: i16,
     flexible: bool,
+    limits: Limits,
     cost: usize,
-    budget: usize,
     elements: usize,
     named_bytes: usize,
 }
@@ -123,8 +135,9 @@ impl Walk<'_> {
                 }
             }
         }
-        self.named_bytes += name_len * (self.elements - elements_before);
-        if self.named_bytes > NAMED_BYTES_MAX {
+        let named_bytes = name_len.saturating_mul(self.elements - elements_before);
+        self.named_bytes = self.named_bytes.saturating_add(named_bytes);
+        if self.named_bytes > self.limits.named_bytes {
             return Err(self.reader.malformed(MalformedReason::LongNames));
         }
         Ok(())
@@ -177,10 +190,10 @@ impl Walk<'_> {
 
     fn spend(&mut self, bytes: usize) -> Result<(), Malformed> {
         self.cost += bytes;
-        if self.cost > self.budget {
+        if self.cost > self.limits.cost {
             let reason = MalformedReason::TooCostly {
                 cost: self.cost,
-                budget: self.budget,
+                budget: self.limits.cost,
             };
             return Err(self.reader.malformed(reason));
         }
@@ -189,7 +202,7 @@ impl Walk<'_> {
 
     fn count(&mut self, elements: usize) -> Result<(), Malformed> {
         self.elements += elements;
-        if self.elements > ELEMENTS_MAX {
+        if self.elements > self.limits.elements {
             let reason = MalformedReason::TooMany(self.elements);
             return Err(self.reader.malformed(reason));
         }

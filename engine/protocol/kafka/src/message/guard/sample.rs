@@ -1,4 +1,4 @@
-//! Generates random well-formed requests from the guard's schemas, for tests of this crate and of a
+//! Generates random well-formed messages from the guard's schemas, for tests of this crate and of a
 //! whole broker. Not used in production.
 
 use std::fmt;
@@ -6,11 +6,11 @@ use std::fmt;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::schema::{Kind, Struct};
-use super::schemas;
+use super::{responses, schemas};
 use crate::message::api::{self, ApiKey};
 use crate::message::fetch::put_uvarint;
 
-/// A generator of random request bodies.
+/// A generator of random message bodies.
 pub struct Sample<'a> {
     /// The source of random numbers.
     draw: &'a mut dyn FnMut() -> u64,
@@ -38,13 +38,23 @@ impl<'a> Sample<'a> {
 
     /// Generates the body of a request in a supported version.
     pub fn body(&mut self, key: ApiKey, version: i16) -> Bytes {
+        self.generate(schemas::of(key), key, version)
+    }
+
+    /// Generates the body of a response in one of [`super::response_versions`].
+    pub fn response_body(&mut self, key: ApiKey, version: i16) -> Bytes {
+        let layout = responses::find(key as i16).expect("the guard knows the response");
+        self.generate(layout.body, key, version)
+    }
+
+    fn generate(&mut self, schema: &'static Struct, key: ApiKey, version: i16) -> Bytes {
         let mut writer = Writer {
             out: BytesMut::new(),
             flexible: api::of(key).is_flexible(version),
             version,
             sample: self,
         };
-        writer.body(schemas::of(key));
+        writer.body(schema);
         writer.out.freeze()
     }
 

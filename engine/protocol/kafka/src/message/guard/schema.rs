@@ -1,4 +1,4 @@
-//! Types that describe the layout of a request body as constant data.
+//! Types that describe the layout of a message body as constant data.
 
 /// A sequence of fields; in flexible versions tagged fields follow it.
 pub(crate) struct Struct {
@@ -87,6 +87,15 @@ pub(crate) const fn until(until: i16, kind: Kind) -> Field {
 /// A field of the versions from `since` to `until`.
 pub(crate) const fn between(since: i16, until: i16, kind: Kind) -> Field {
     Field { since, until, kind }
+}
+
+/// The tagged field `number` of the versions from `since` on.
+pub(crate) const fn tag(number: u32, since: i16, kind: Kind) -> Tag {
+    Tag {
+        number,
+        since,
+        kind,
+    }
 }
 
 /// An array of `of`, each a `T` when decoded.
