@@ -60,7 +60,7 @@ impl Remote {
         topics: Option<&[String]>,
         creates: bool,
     ) -> Result<RemoteView, RemoteError> {
-        let (mut link, client) = self.client()?;
+        let (mut link, mut client) = self.client()?;
         if link.remote_cluster_id.is_none() {
             // Without topics, so that nothing is created in a cluster that is then rejected.
             let remote_cluster_id = cluster_id(&client.metadata(Some(&[]), false).await?);
@@ -78,7 +78,13 @@ impl Remote {
             .remote_cluster_id
             .clone()
             .ok_or(RemoteError::Unidentified)?;
-        let cluster = client.metadata(topics, creates).await?;
+        let mut cluster = client.metadata(topics, creates).await?;
+        if cluster_id(&cluster) == expected && !client.belongs_to(&cluster) {
+            // `--replace` has accepted another cluster at the same address.
+            self.current.take();
+            client = self.client()?.1;
+            cluster = client.metadata(topics, creates).await?;
+        }
         let found = cluster_id(&cluster);
         if found == expected {
             return Ok(RemoteView {
@@ -87,7 +93,7 @@ impl Remote {
                 cluster,
             });
         }
-        // The client has learned the brokers of the wrong cluster.
+        // The client may belong to the wrong cluster.
         self.current.take();
         Err(if link.definition.is_push() {
             RemoteError::OtherDestination { expected, found }

@@ -1,0 +1,1 @@
+//! Tests of the session logic with scripted bytes.
