@@ -312,6 +312,8 @@ pub struct MqttSettings {
     pub queues_qos0: bool,
     /// `mqtt.receive.maximum`.
     pub receive_maximum: u16,
+    /// `mqtt.replay.enable`.
+    pub allows_replays: bool,
 }
 
 impl Layers<'_> {
@@ -468,6 +470,7 @@ impl Layers<'_> {
                 },
                 queues_qos0: flag("mqtt.queue.qos0.messages"),
                 receive_maximum: count("mqtt.receive.maximum") as u16,
+                allows_replays: flag("mqtt.replay.enable"),
             },
             mqtt_sessions_topic: InternalTopicSettings {
                 partitions: narrow(self.number("mqtt.sessions.topic.num.partitions")),

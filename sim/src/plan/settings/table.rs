@@ -164,7 +164,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     (
         "allow.everyone.if.no.acl.found auto.create.topics.enable mqtt.client.id.header
-         quota.state.min.bytes.per.second quota.window.size.seconds",
+         mqtt.replay.enable quota.state.min.bytes.per.second quota.window.size.seconds",
         Not("the checkers' models of ACLs, topics, headers and quotas assume one value"),
     ),
     ("mqtt.acl.mode mqtt.drop.denied.publishes", Planned),

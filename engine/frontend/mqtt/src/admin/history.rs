@@ -56,7 +56,8 @@ impl MqttFrontend {
     /// and whether all partitions were searched.
     ///
     /// # Errors
-    /// [`BrowseError::Invalid`] if `name` is not a topic name.
+    /// [`BrowseError::Invalid`] if `name` is not a topic name, and [`BrowseError::Denied`] if
+    /// replays are off.
     pub fn history<'a>(
         &'a self,
         router: &'a Router,
@@ -68,6 +69,11 @@ impl MqttFrontend {
             if as_topic_name(name.as_bytes()).is_none() {
                 let why = "Only a topic name has a history. Enter one that has no wildcards and is not under $SYS.";
                 return Err(BrowseError::Invalid(why.to_owned()));
+            }
+            if !self.ctx.settings.allows_replays && !who.is_exempt {
+                let why =
+                    "Only a super user may read the history, because mqtt.replay.enable is false.";
+                return Err(BrowseError::Denied(why.to_owned()));
             }
             let allows = |topic| {
                 AclSnapshot::new(&self.ctx)

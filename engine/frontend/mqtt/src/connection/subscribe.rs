@@ -168,6 +168,10 @@ impl Connection {
             self.log_unsupported(replay::SYNTAX);
             return Err(ReasonCode::TOPIC_FILTER_INVALID);
         }
+        if is_replay(filter) && !self.hub.ctx.settings.allows_replays {
+            self.log_unsupported("it asks for a replay, but mqtt.replay.enable is false");
+            return Err(ReasonCode::NOT_AUTHORIZED);
+        }
         Ok(())
     }
 
