@@ -131,6 +131,53 @@ impl Key {
     }
 }
 
+/// The records of an imported session, which has had no connection since `now_ms` and expires
+/// `expiry_s` after the first coordinator of its partition has started. `subscriptions` are filters
+/// with their values.
+#[must_use]
+pub fn imported_session(
+    key: &SessionKey,
+    (now_ms, expiry_s): (i64, u32),
+    progress: Bytes,
+    subscriptions: &[(&str, Bytes)],
+) -> Vec<Record> {
+    let session = Session {
+        // No broker has this incarnation.
+        owner: ConnectionId {
+            node: BrokerId(0),
+            incarnation: 0,
+            number: 0,
+        },
+        presence_address: None,
+        epoch: 1,
+        snapshot: 0,
+        expiry_s,
+        is_resumed: false,
+        has_cancelled_will: false,
+        disconnected_ms: Some(now_ms),
+        subscriptions: Subscriptions::default(),
+        progress,
+        timer: Some((0, 0)),
+    };
+    let record = |key: Key, put: &dyn Fn(&mut BytesMut)| {
+        let mut value = BytesMut::new();
+        value.put_u16(VERSION);
+        put(&mut value);
+        Record {
+            key: key.encode(),
+            value: Some(value.freeze()),
+        }
+    };
+    let mut records = vec![record(Key::Session(key.clone()), &|out| {
+        put_session(out, &session)
+    })];
+    for (filter, value) in subscriptions {
+        let key = Key::Subscription(key.clone(), (*filter).into());
+        records.push(record(key, &|out| put_bytes(out, value)));
+    }
+    records
+}
+
 /// A field of a session that the coordinator stores without interpreting it.
 #[derive(Clone, Copy, Debug)]
 pub enum SessionField<'a> {

@@ -18,6 +18,7 @@
 //! | 10 | `connection` | the shell around a session: socket, WebSocket, login |
 //! | 10 | `crash_recovery` | corrects stored offsets after a crash of a single node without fsync |
 //! | 9 | `recovery` | lowers stored offsets to the log end offsets of a recovered cluster |
+//! | 9 | `import` | the records for the messages and sessions of another broker |
 //! | 9 | `frontend` | creates the services of the broker and of each core |
 //! | 8 | `shared_subscription` | dispatchers and members |
 //! | 7 | `store` | stored sessions, wills, takeover |
@@ -45,6 +46,7 @@ mod filter;
 mod frontend;
 #[cfg(debug_assertions)]
 pub mod fuzz;
+pub mod import;
 mod lifecycle;
 mod mapping;
 pub mod peer;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_metadata::settings::{Compression, Configs};
+use highwater_metadata::settings::{Compression, Configs, TopicSettings};
 use highwater_metadata::{NewTopic, Topic};
 use highwater_record::StagedBatch;
 use highwater_runtime::task::timeout;
@@ -21,20 +21,28 @@ pub fn includes(broker: &Broker, name: &str) -> bool {
         || broker.settings().mqtt_mapping_rules.stores_in(name)
 }
 
-/// The settings of such a topic. It is in the retention budget, and is compressed on disk unless
-/// `log.segment.compression` is `none`: MQTT clients do not compress.
+/// The request that creates such a topic.
 pub fn new_topic(broker: &Broker, name: &str) -> NewTopic {
-    let set = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
     let defaults = broker
         .metadata()
         .topic_settings(&Topic::with_configs(Configs::new()));
-    let mut topic = NewTopic::named(name);
-    topic.partitions = broker.settings().mqtt_partitions_default.cast_signed();
-    topic.configs.push(set("retention.budget.enable", "true"));
-    if defaults.segment_compression == Compression::Producer {
-        topic.configs.push(set("segment.compression", "zstd"));
+    let configs = configs(&defaults).into_iter();
+    NewTopic {
+        partitions: broker.settings().mqtt_partitions_default.cast_signed(),
+        configs: configs.map(|(key, value)| (key, Some(value))).collect(),
+        ..NewTopic::named(name)
     }
-    topic
+}
+
+/// The settings of such a topic. It is in the retention budget, and is compressed on disk unless
+/// `log.segment.compression` is `none`: MQTT clients do not compress.
+#[must_use]
+pub fn configs(defaults: &TopicSettings) -> Configs {
+    let mut configs = Configs::from([("retention.budget.enable".into(), "true".into())]);
+    if defaults.segment_compression == Compression::Producer {
+        configs.insert("segment.compression".into(), "zstd".into());
+    }
+    configs
 }
 
 /// Waits briefly until the configured rules are active, so that they apply to a new topic from

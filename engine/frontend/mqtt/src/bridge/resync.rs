@@ -122,6 +122,7 @@ impl ResyncTask<'_> {
         let mut in_flight = session.in_flight().messages();
         let queue = self.connection.subscriber.queue.borrow();
         in_flight.all(|(it, _)| ends.get(it.partition).is_some_and(|end| it.offset >= end))
+            && queue.imported().next().is_none()
             && ends
                 .iter()
                 .all(|(partition, end)| queue.first_unsent(partition).is_none_or(|it| it >= end))

@@ -217,11 +217,12 @@ impl Connection {
         let scans = queue.scans().filter(|(scan, _)| scan.is_subscribed(all));
         // The next connection lists the online clients from the start.
         let scans = scans.filter(|(scan, _)| !is_presence(&scan.filter));
+        let imported = queue.imported().map(|message| (message, false));
         let progress = Progress {
             positions: stored.positions.clone(),
             deleted_offsets: self.subscriber.deleted_offsets.get(),
             last_packet_id: session.in_flight().last_id.wrapping_add(packet_id_margin),
-            in_flight: session.in_flight().messages().collect(),
+            in_flight: session.in_flight().messages().chain(imported).collect(),
             scans: scans
                 .map(|(scan, after)| {
                     (

@@ -169,6 +169,15 @@ impl DeliveryQueue {
         self.references.get_or_insert_default()
     }
 
+    /// What is left of the queue that the session was imported with.
+    pub(crate) fn imported(&self) -> impl Iterator<Item = Reference> {
+        let pending = self
+            .references
+            .iter()
+            .flat_map(|references| &references.pending);
+        pending.copied().filter(Reference::is_imported)
+    }
+
     /// Whether references must be read before they can be sent.
     pub(crate) fn needs_load(&self) -> bool {
         let references = self.references.as_ref();
@@ -292,8 +301,9 @@ impl DeliveryQueue {
     /// The set to send from next, and its references if it has any.
     pub(crate) fn front(&mut self) -> Option<(&mut QueuedSet, Option<&mut VecDeque<Reference>>)> {
         if let Some(References { pending, loaded }) = self.references.as_deref_mut() {
-            // Nothing overtakes a resend (MQTT 5, 4.6).
-            if loaded.is_some() || pending.front().is_some_and(Reference::is_resend) {
+            // Nothing overtakes a resend (MQTT 5, 4.6), or an imported queue.
+            let is_older = |next: &Reference| next.is_resend() || next.is_imported();
+            if loaded.is_some() || pending.front().is_some_and(is_older) {
                 return Some((loaded.as_mut()?, Some(pending)));
             }
         }

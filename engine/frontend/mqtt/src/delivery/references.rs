@@ -1,5 +1,5 @@
 //! Messages that a session knows only by their offsets: those that it must send again after a
-//! reconnect, and those that a shared subscription has assigned to it.
+//! reconnect, those of an imported queue, and those that a shared subscription has assigned to it.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use crate::session::Reference;
 /// At most this many messages are read at once.
 const LOAD_MAX: Knob<usize> = Knob::new("mqtt.reference.load.count", 256);
 
-/// A session's references in the order of sending. Resends come first.
+/// A session's references in the order of sending. Resends come first, and then imported ones.
 #[derive(Debug, Default)]
 pub(crate) struct References {
     pub(crate) pending: VecDeque<Reference>,

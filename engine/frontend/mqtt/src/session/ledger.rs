@@ -73,6 +73,11 @@ impl Ledger {
             .insert(packet_id, (checksum, State::Accepted));
     }
 
+    /// Adds a publish whose record was imported.
+    pub(crate) fn add_stored(&mut self, packet_id: u16, checksum: u32) {
+        self.unreleased.insert(packet_id, (checksum, State::Stored));
+    }
+
     /// Handles a PUBREL. Returns whether the packet id was in use.
     pub(crate) fn release(&mut self, packet_id: u16) -> bool {
         self.unreleased.remove(&packet_id).is_some()

@@ -154,7 +154,7 @@ impl Session {
         last_packet_id: u16,
     ) {
         self.in_flight.last_id = last_packet_id;
-        for (message, is_received) in messages {
+        for (message, is_received) in messages.iter().filter(|(message, _)| message.is_resend()) {
             self.in_flight.restore(*message, *is_received);
         }
     }

@@ -34,6 +34,11 @@ impl Reference {
         self.packet_id != 0
     }
 
+    /// Whether it was imported from another broker's queue, and was never sent.
+    pub(crate) fn is_imported(&self) -> bool {
+        !self.is_resend() && self.ticket.is_none()
+    }
+
     /// Whether `message`, which is now at the offset, is not the one that was sent.
     pub(crate) fn is_replaced_by(&self, message: &Message<'_>) -> bool {
         self.is_resend() && self.checksum != checksum(message.topic, message.payload)

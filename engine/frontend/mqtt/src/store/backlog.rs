@@ -151,6 +151,10 @@ impl Counted {
         let is_backlog_exact = decoded.is_some();
         let (subscriptions, progress) = decoded.unwrap_or_default();
         let granted = |it: &StoredSubscription| (it.filter.to_string(), it.options.qos.level());
+        let references = progress.in_flight.iter();
+        let imported_count = references
+            .filter(|(message, _)| message.is_imported())
+            .count();
         let description = SessionDescription {
             client_id: session.key.client_id().to_owned(),
             user: session.key.user().to_owned(),
@@ -160,9 +164,9 @@ impl Counted {
             epoch: session.epoch,
             has_will: session.has_will,
             subscriptions: subscriptions.iter().map(granted).collect(),
-            in_flight_count: progress.in_flight.len() as u32,
+            in_flight_count: (progress.in_flight.len() - imported_count) as u32,
             unreleased_count: progress.ledger.unreleased_count() as u32,
-            backlog: 0,
+            backlog: imported_count as u64,
             is_backlog_exact,
             deleted_offsets: progress.deleted_offsets,
         };

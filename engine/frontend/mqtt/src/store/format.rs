@@ -49,6 +49,7 @@ pub(crate) struct Progress {
     pub(crate) deleted_offsets: u64,
     pub(crate) last_packet_id: u16,
     /// The unacknowledged messages in the order of sending, each with whether it has had its PUBREC.
+    /// The rest of an imported queue follows, without packet ids.
     pub(crate) in_flight: Vec<(Reference, bool)>,
     /// The reads of retained messages: filter, last topic name sent, offsets of the SUBSCRIBE.
     pub(crate) scans: Vec<(String, String, Rc<StartOffsets>)>,
