@@ -129,6 +129,9 @@ impl Instance {
             jwks.start(runtime, &plan.settings, server.security(), &plan.reload)
                 .await;
         }
+        if let Some(endpoint) = &plan.listeners.login_hook {
+            crate::login_hook::start(endpoint, runtime, server.security());
+        }
         let revocations = server.broker().connections().revocations();
         revocations.finish_loading(plan.listeners.certificates.revocation_check());
         let cores = serve::Cores::start(

@@ -25,6 +25,7 @@ mod jwks;
 mod listeners;
 mod local_broker;
 mod local_cluster;
+mod login_hook;
 mod members;
 mod metrics;
 mod node;

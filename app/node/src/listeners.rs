@@ -14,6 +14,7 @@ use highwater_types::Endpoint;
 
 use crate::certificates::Certificates;
 use crate::jwks::JwksSource;
+use crate::login_hook::HookEndpoint;
 use crate::{NodeError, host, members, start_error};
 
 /// The port that IANA assigns to MQTT.
@@ -33,6 +34,7 @@ pub(crate) struct ListenerPlan {
     defaults: Vec<Listener>,
     pub certificates: Certificates,
     pub jwks: Option<JwksSource>,
+    pub login_hook: Option<Arc<HookEndpoint>>,
     pub host_names: HostNames,
 }
 
@@ -150,6 +152,7 @@ impl ListenerPlan {
         Ok(Self {
             certificates: Certificates::load(&all, inter_broker)?,
             jwks: JwksSource::of(settings, &all, known.is_insecure)?,
+            login_hook: HookEndpoint::of(settings, &all)?.map(Arc::new),
             host_names: HostNames::new(settings, &host::host_name(), &known.listeners),
             listeners: known.listeners,
             defaults,
