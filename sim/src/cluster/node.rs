@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use highwater_broker::Broker;
+use highwater_broker::{Broker, LoginService};
 use highwater_log::PAGE_CACHE_TRUST_FILE;
 use highwater_metadata::MetadataState;
 use highwater_runtime::{DiskBackend, Lock, Runtime};
@@ -67,6 +67,7 @@ struct Inner {
     disk_number: Lock<u32>,
     status: Lock<Status>,
     server: Lock<Option<Server>>,
+    login_service: Lock<Option<Arc<dyn LoginService>>>,
     /// See [`Node::take_final_metadata`].
     final_metadata: Lock<Option<(u64, Arc<MetadataState>)>>,
     stop: Lock<Stop>,
@@ -156,6 +157,7 @@ impl Node {
             disk_number: Lock::default(),
             status: Lock::new(Status::Down),
             server: Lock::new(None),
+            login_service: Lock::new(None),
             final_metadata: Lock::new(None),
             stop: Lock::default(),
             machine: Lock::new(None),
@@ -391,8 +393,19 @@ impl Node {
         .into_runtime()
     }
 
+    /// Sets the service that the login hook of this process and of all later ones calls.
+    pub fn set_login_service(&self, service: Arc<dyn LoginService>) {
+        if let Some(server) = &*self.inner.server.lock() {
+            server.security().set_login_service(Arc::clone(&service));
+        }
+        *self.inner.login_service.lock() = Some(service);
+    }
+
     /// Marks the process as up.
     pub fn set_up(&self, server: &Server) {
+        if let Some(service) = self.inner.login_service.lock().clone() {
+            server.security().set_login_service(service);
+        }
         *self.inner.server.lock() = Some(server.clone());
         self.set(Status::Up);
     }

@@ -175,6 +175,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
          (KIP-966)."),
     ("login-changes-user", scenario!("security/single-node-restarts"),
         "A re-authentication may name another user."),
+    ("login-hook-allows-on-failure", scenario!("security/login-hook"),
+        "A login is allowed when the service of the login hook fails."),
     ("login-never-expires", scenario!("security/single-node-restarts"),
         "Requests are served after `connections.max.reauth.ms`."),
     ("lookup-result-discarded", scenario!("network/restart-with-slow-dns"),

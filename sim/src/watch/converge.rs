@@ -29,7 +29,7 @@ const EQUAL_REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the health checks to agree with the state of the recovered cluster.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long health shows a limit after it last applied.
+/// How long health shows a limit after it last applied, or a failed call of the login hook.
 const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// The reasons that need not end with the faults: some corruption cannot be repaired, and the
@@ -106,7 +106,7 @@ pub async fn await_health(run: &Run) -> Result<(), Failure> {
                     // A clock that has stepped ahead stays there.
                     "backup_overdue" | "clocks_differ" => run.plan.steps_clocks(),
                     "retention_settings_differ" => run.plan.wrong_settings > 0,
-                    "limit_reached" => may_show_limits,
+                    "limit_reached" | "login_hook_failing" => may_show_limits,
                     "low_replication_factor" => {
                         run.setup.changes_replication
                             || run

@@ -16,6 +16,9 @@ impl Workload for SecurePlan {
     fn coverage() -> &'static [&'static str] {
         &[
             "workload.forgery-rejected",
+            "workload.hook-login-allowed",
+            "workload.hook-login-denied",
+            "workload.hook-login-expired",
             "workload.login-rejected",
             "workload.mqtt-publish-denied",
             "workload.mqtt-reauthenticated",

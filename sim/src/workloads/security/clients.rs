@@ -9,8 +9,10 @@ mod admin;
 mod audit_log;
 pub(crate) mod connection;
 mod greedy;
+mod hook_device;
 mod kafka_tenant;
 mod login;
+mod login_service;
 mod metered;
 mod mqtt_connection;
 mod mqtt_tenant;
@@ -27,6 +29,7 @@ use rand_chacha::rand_core::RngCore;
 
 use self::admin::Admin;
 use self::greedy::GreedyUser;
+use self::hook_device::HookDevice;
 use self::kafka_tenant::KafkaTenant;
 use self::metered::MeteredClient;
 use self::mqtt_tenant::{MqttTenant, Owners};
@@ -55,6 +58,9 @@ const QUOTA_TOPIC: &str = "secure.quota";
 /// The group whose coordinator the tenants look up.
 const GROUP: &str = "tenants";
 
+/// The number of clients that log in through the login hook: more than may call it at once.
+pub(super) const HOOK_DEVICE_COUNT: usize = 4;
+
 /// The time between two checks of the brokers' metadata.
 const WATCH_INTERVAL: Duration = Duration::from_millis(40);
 
@@ -68,13 +74,14 @@ const BACKOFF: Duration = Duration::from_millis(200);
 pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
     let users = User::ALL.map(|user| format!("{user}={}", user.credential(0).to_text()));
     let reauthentication_ms = plan.reauthentication.unwrap_or_default().as_millis();
+    let mut super_users = "User:ANONYMOUS;User:greedy;User:modest".to_owned();
+    if plan.hook {
+        super_users += &format!(";User:{}", login_service::ROOT);
+    }
     let mut settings = vec![
         ("audit.topic.enable", plan.audit_topic.to_string()),
         ("authorizer.enable", "true".to_owned()),
-        (
-            "super.users",
-            "User:ANONYMOUS;User:greedy;User:modest".to_owned(),
-        ),
+        ("super.users", super_users),
         (
             "listener.security.protocol.map",
             "MQTT_SASL:SASL_PLAINTEXT".to_owned(),
@@ -83,6 +90,9 @@ pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
         ("connections.max.reauth.ms", reauthentication_ms.to_string()),
         ("quota.window.num", metered::WINDOW_COUNT.to_string()),
     ];
+    if plan.hook {
+        settings.extend(hook_device::broker_settings(plan));
+    }
     if plan.mosquitto {
         settings.push(("mqtt.acl.mode", "mosquitto".to_owned()));
         settings.push(("mqtt.drop.denied.publishes", "true".to_owned()));
@@ -134,6 +144,9 @@ impl SecureWorkload {
     pub async fn set_up(self) -> Result<(), Failure> {
         let Self { plan, checker, .. } = self;
         let run = &checker.run;
+        if plan.hook {
+            hook_device::install_services(run);
+        }
         let until = exec::now() + LIMIT;
         let mut route = Router::new(run, "admin");
         let topics = [
@@ -182,6 +195,10 @@ impl SecureWorkload {
             }
             exec::spawn(audit(Rc::clone(checker), MQTT_TOPIC));
         }
+        for number in (0..HOOK_DEVICE_COUNT).filter(|_| plan.hook) {
+            let name = format!("hook-device-{number}");
+            run.spawn(name.clone(), HookDevice::new(checker, plan, &name).run());
+        }
         if let Some(attack) = plan.greedy {
             run.spawn("greedy".to_owned(), GreedyUser::new(checker, attack).run());
         }
@@ -213,6 +230,11 @@ impl SecureWorkload {
                     && (!self.plan.mqtt || mqtt.probe(node).await?))
             };
             retry(run, until, &format!("{user} on broker {node}"), probe).await?;
+            if self.plan.hook {
+                let mut device = HookDevice::new(checker, self.plan, &format!("hook-{phase}"));
+                let what = format!("a login through the hook of broker {node}");
+                retry(run, until, &what, async || device.probe(node).await).await?;
+            }
         }
         if let Some(attack) = self.plan.greedy {
             let (mut greedy, until) = (GreedyUser::new(checker, attack), exec::now() + LIMIT);

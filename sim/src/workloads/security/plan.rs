@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_metadata::settings::Protocol;
-use highwater_sim_runtime::{SimRng, chance};
+use highwater_sim_runtime::{SimRng, chance, stream};
 use serde::{Deserialize, Serialize};
 
 use crate::keys::{Fields, Table, ms};
@@ -44,6 +44,12 @@ pub struct SecurePlan {
     /// Whether `sasl.enabled.mechanisms` has only PLAIN.
     #[serde(default)]
     pub plain_only: bool,
+    /// Whether the brokers have a login hook, through which devices log in.
+    #[serde(default)]
+    pub hook: bool,
+    /// The brokers' `login.hook.allow.super.users`.
+    #[serde(default)]
+    pub hook_super_users: bool,
     /// What a greedy user exhausts.
     pub greedy: Option<Attack>,
 }
@@ -108,7 +114,11 @@ impl WorkloadPlan for SecurePlan {
             plan.settings.remove("mqtt.max.keep.alive.seconds");
             plan.settings.remove("mqtt.retention.bytes");
         }
+        let hook_rng = &mut stream(plan.seed, "plan.security.hook");
+        let hook = chance(hook_rng, 400);
         Some(Self {
+            hook,
+            hook_super_users: hook && chance(hook_rng, 300),
             pause_max: pick_ms(rng, 100, 1_000),
             reauthentication: chance(rng, 500).then(|| pick_ms(rng, 700, 3_000)),
             retained_limit: false,
@@ -135,6 +145,7 @@ impl WorkloadPlan for SecurePlan {
         setup.fills_state |= self.greedy.is_some() || self.retained_limit;
         setup.further_clients += 2
             * (usize::from(self.kafka) + usize::from(self.mqtt) + usize::from(self.quota))
+            + usize::from(self.hook) * super::clients::HOOK_DEVICE_COUNT
             + self.greedy.map_or(0, |_| Attack::CONNECTIONS.into());
         setup.sasl_listeners.push(Protocol::Kafka);
         if self.mqtt {
