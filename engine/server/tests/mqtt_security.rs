@@ -4,6 +4,7 @@ mod acls;
 pub mod client;
 mod large;
 mod login;
+mod login_hook;
 mod metrics;
 mod mosquitto;
 mod pools;

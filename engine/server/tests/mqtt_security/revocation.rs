@@ -10,7 +10,7 @@ use super::login::{finish, reauthenticate, start_with_will};
 use super::*;
 
 /// Gives `user` a credential with `salt`, or deletes it.
-async fn set_user(world: &World, user: &str, salt: Option<u8>) {
+pub(super) async fn set_user(world: &World, user: &str, salt: Option<u8>) {
     set_user_with_grace(world, user, salt, 0).await;
 }
 
