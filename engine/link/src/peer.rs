@@ -3,8 +3,8 @@
 use highwater_protocol_admin::links::{
     AddLink, BrokerLinkStatus, PromoteLink, Promotion, SkipLinkRecord,
 };
-use highwater_protocol_peer::message;
-use highwater_types::{Link, LinkId, StoredProgress, TopicIdPartition};
+use highwater_protocol_peer::{encoded, message};
+use highwater_types::{Link, LinkId, Offset, StoredProgress, TopicIdPartition};
 
 message! {
     /// Asks the controller to store a link.
@@ -44,4 +44,32 @@ message! {
 
     /// [`SkipLinkRecord`], for the leader of the partition.
     key 506, version 1: SkipAtLeader(pub SkipLinkRecord) -> ();
+}
+
+message! {
+    /// Requests the offsets of partitions that a pull link mirrors or would adopt. The response has `None`
+    /// where the receiver is not the leader, or does not know the high watermark yet.
+    key 510, version 1: DescribeLinkedEnds {
+        /// The link.
+        pub link: LinkId,
+        /// The partitions.
+        pub partitions: Vec<TopicIdPartition>,
+    } -> Vec<Option<LinkedEnd>>;
+}
+
+encoded! {
+    /// One partition in the response to [`DescribeLinkedEnds`].
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct LinkedEnd {
+        /// The log start offset.
+        pub start: Offset,
+        /// The high watermark.
+        pub committed_end: Offset,
+        /// The log end offset.
+        pub end: Offset,
+        /// Whether the leader has compared its log with the source's.
+        pub knows_source: bool,
+        /// Why it copies nothing until an operator acts.
+        pub problem: Option<String>,
+    }
 }

@@ -17,8 +17,8 @@ use highwater_types::{Link, TopicIdPartition};
 
 use crate::context::LinkContext;
 use crate::peer::{
-    DeleteLink, DescribeLocalLinks, IdentifyLink, PromoteAtController, PutLink, SkipAtLeader,
-    StoreLinkProgress,
+    DeleteLink, DescribeLinkedEnds, DescribeLocalLinks, IdentifyLink, PromoteAtController, PutLink,
+    SkipAtLeader, StoreLinkProgress,
 };
 use crate::{Links, mirror, push, remote};
 
@@ -99,6 +99,11 @@ impl Links {
         });
         handlers.add(self, async |this, _, _: DescribeLocalLinks| {
             Ok(this.statuses())
+        });
+        handlers.add(self, async |this, _, request: DescribeLinkedEnds| {
+            let context = this.context(request.link);
+            let describe = |context: Arc<_>| mirror::describe_ends(&context, &request.partitions);
+            Ok(context.map(describe).unwrap_or_default())
         });
         handlers.add(self, async |this, _, PromoteAtController(request)| {
             let metadata = this.broker.metadata();
