@@ -70,6 +70,7 @@ struct FabricState {
     faults: NetFaults,
     delay_rng: SimRng,
     chunk_rng: SimRng,
+    garble_rng: SimRng,
     next_port: u16,
     next_bind: u64,
     /// See [`SimNet::unanswered_connects`].
@@ -221,6 +222,7 @@ impl SimNet {
             faults: NetFaults::default(),
             delay_rng: stream(seed, "net.delay"),
             chunk_rng: stream(seed, "net.chunk"),
+            garble_rng: stream(seed, "net.garble"),
             next_port: 40_000,
             next_bind: 0,
             unanswered_connects: BTreeMap::new(),

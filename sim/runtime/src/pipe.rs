@@ -14,6 +14,9 @@ use crate::net::{Delivery, Fabric, Tap};
 /// Bytes that may be in transit or unread before the writer waits.
 const WINDOW_BYTES: usize = 64 * 1024;
 
+/// The bytes that arrive at once on a link with a limited bandwidth.
+const PACKET_BYTES: usize = 1_400;
+
 /// One direction of a connection.
 #[derive(Default)]
 pub(crate) struct Pipe {
@@ -313,8 +316,20 @@ impl SimWriter {
             return;
         }
         let arrival = self.end.fabric.now() + self.end.fabric.delay(from, to);
+        let mut segment = self.end.fabric.garble(from, to, segment);
+        let bytes_per_s = self.end.fabric.bytes_per_s(from, to);
         let mut pipe = self.end.out.lock();
         let at = match delivery {
+            Delivery::Normal if bytes_per_s > 0 => {
+                while !segment.is_empty() {
+                    let packet = segment.split_to(segment.len().min(PACKET_BYTES));
+                    let time = Duration::from_micros(1_000_000 * packet.len() as u64 / bytes_per_s);
+                    let at = pipe.last_arrival.max(arrival) + time;
+                    pipe.last_arrival = at;
+                    pipe.push(at, packet);
+                }
+                return;
+            }
             Delivery::Lost | Delivery::Reset => return,
             Delivery::Normal | Delivery::Duplicated => pipe.last_arrival.max(arrival),
             // The delays of consecutive late segments overlap rather than add up.

@@ -1,4 +1,4 @@
-//! Link faults between machines: each direction can be down, slow, or drop new connections.
+//! Link faults between machines: each direction can be down or slow, change bytes, or drop new connections.
 //!
 //! A link that is down loses no data. As with TCP, data is buffered up to the window and delivered
 //! when the link is restored. Neither end is notified; both only see silence.
@@ -6,7 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::SimNet;
+use bytes::Bytes;
+use rand_chacha::rand_core::RngCore;
+
+use super::{Fabric, SimNet};
+use crate::rng::{between, chance};
 
 /// One direction between two machines. The default is a link without faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,6 +23,10 @@ struct Link {
     latency: Duration,
     /// Whether new connections hang. Established connections are not affected.
     hangs: bool,
+    /// The bandwidth of each connection in bytes per second; 0 for no limit.
+    bytes_per_s: u64,
+    /// The probability, per mille, that some bytes of a segment are changed.
+    garble_permille: u32,
 }
 
 /// The links that differ from the default.
@@ -63,6 +71,41 @@ impl Links {
     /// The delay multiplier.
     pub fn slowness(&self, from: u8, to: u8) -> u64 {
         self.get(from, to).slowness.max(1)
+    }
+}
+
+impl Fabric {
+    /// The bandwidth from one machine to another in bytes per second; 0 for no limit.
+    pub fn bytes_per_s(&self, from: u8, to: u8) -> u64 {
+        self.lock().links.get(from, to).bytes_per_s
+    }
+
+    /// What arrives of `segment`.
+    pub fn garble(&self, from: u8, to: u8, segment: Bytes) -> Bytes {
+        let mut state = self.lock();
+        let permille = state.links.get(from, to).garble_permille;
+        let rng = &mut state.garble_rng;
+        if segment.is_empty() || !chance(rng, permille) {
+            return segment;
+        }
+        let mut bytes = segment.to_vec();
+        // Most lengths, counts and offsets are near the start of a message.
+        let reach = bytes
+            .len()
+            .min([120, usize::MAX][between(rng, 0, 1) as usize]);
+        let rest = &mut bytes[between(rng, 0, reach as u64 - 1) as usize..];
+        let field_len = rest.len().min(1 << between(rng, 0, 3));
+        match between(rng, 0, 9) {
+            0 => rng.fill_bytes(rest),
+            1 => rest[..field_len].fill(0),
+            2 | 3 => rest[..field_len].fill(0xff),
+            4 | 5 => {
+                rest[..field_len].fill(0xff);
+                rest[0] = 0x7f;
+            }
+            _ => rest[0] ^= 1 << between(rng, 0, 7),
+        }
+        bytes.into()
     }
 }
 
@@ -126,6 +169,23 @@ impl SimNet {
     pub fn set_latency(&self, from: u8, to: u8, latency: Duration) {
         let mut state = self.fabric.lock();
         state.links.change(from, to, |link| link.latency = latency);
+    }
+
+    /// Limits each connection from one machine to another to `bytes_per_s`; 0 removes the limit.
+    pub fn set_bandwidth(&self, from: u8, to: u8, bytes_per_s: u64) {
+        let mut state = self.fabric.lock();
+        state
+            .links
+            .change(from, to, |link| link.bytes_per_s = bytes_per_s);
+    }
+
+    /// Changes some bytes in `permille` of the segments from one machine to another, which models a
+    /// sender that is faulty or hostile.
+    pub fn set_garbling(&self, from: u8, to: u8, permille: u32) {
+        let mut state = self.fabric.lock();
+        state
+            .links
+            .change(from, to, |link| link.garble_permille = permille);
     }
 
     /// Sets whether new connections from one machine to another hang.
