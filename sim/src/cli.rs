@@ -11,7 +11,7 @@ use crate::explain::ExplainArgs;
 use crate::keys::parse_time;
 use crate::mutant::Mutant;
 use crate::output::Format;
-use crate::plan::{CLUSTER_SEEDS, Plan};
+use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, Plan};
 use crate::report::Origin;
 use crate::scenario::Scenario;
 use crate::simulation::Options;
@@ -32,13 +32,15 @@ The guide is docs/contributors/simulation.md.";
 enum Command {
     /// Run many seeds, each with a random cluster, workload and fault schedule.
     ///
-    /// Seeds below 1000000 simulate a single-node broker, the others a cluster.
+    /// Seeds below 1000000 simulate a single-node broker, the others a cluster, and those from
+    /// 5000000000 on two clusters with links.
     /// Each failure is reported with the command that replays it; the batch stops after 8.
     /// One seed in 20 is repeated in another process, to check that it is deterministic.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
   ./simulate swarm --cluster --seeds 100
+  ./simulate swarm --links --seeds 20
   ./simulate swarm --cluster --seeds 100 --mutant ack-before-replicas"
     )]
     Swarm {
@@ -48,13 +50,16 @@ enum Command {
         /// Simulate clusters.
         #[arg(long)]
         cluster: bool,
+        /// Simulate two clusters with links between them.
+        #[arg(long, conflicts_with_all = ["cluster", "with"])]
+        links: bool,
         /// Skip the seeds without this workload or kind of client, such as mqtt, share or decommissioner.
         #[arg(long, value_name = "NAME", value_parser = parse_workload)]
         with: Option<&'static str>,
         /// List how often each coverage event occurred, and in how many seeds.
         #[arg(long)]
         coverage: bool,
-        /// The first seed [default: 1, or 1000000 with --cluster].
+        /// The first seed [default: 1; 1000000 with --cluster; 5000000000 with --links].
         #[arg(long, value_name = "SEED")]
         first: Option<u64>,
         #[command(flatten)]
@@ -298,6 +303,7 @@ fn execute(command: Command) -> Result<u8, String> {
         Command::Swarm {
             seeds,
             cluster,
+            links,
             with,
             coverage,
             first,
@@ -305,7 +311,19 @@ fn execute(command: Command) -> Result<u8, String> {
             bug,
             format,
         } => {
-            let first = first.unwrap_or(if cluster { CLUSTER_SEEDS } else { 1 });
+            let lowest = if links {
+                LINK_SEEDS
+            } else if cluster {
+                CLUSTER_SEEDS
+            } else {
+                1
+            };
+            let first = first.unwrap_or(lowest);
+            if links && first < LINK_SEEDS {
+                return Err(format!(
+                    "Seeds with links start at {LINK_SEEDS}; --first {first} has one cluster."
+                ));
+            }
             if cluster && first < CLUSTER_SEEDS {
                 return Err(format!(
                     "Cluster seeds start at {CLUSTER_SEEDS}; --first {first} is a single-node seed."

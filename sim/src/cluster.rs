@@ -17,6 +17,7 @@ pub(crate) mod quorum;
 pub(crate) mod replica;
 pub(crate) mod runtime;
 mod storage;
+pub(crate) mod uplink;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -15,6 +15,9 @@ use madsim::time::TimeHandle;
 /// The first cluster seed. Lower seeds generate single-node runs.
 pub const CLUSTER_SEEDS: u64 = 1_000_000;
 
+/// The first seed with two clusters and links between them.
+pub const LINK_SEEDS: u64 = 5_000_000_000;
+
 /// Polling interval of [`wait`].
 const WAIT_TICK: Duration = Duration::from_millis(100);
 

@@ -104,6 +104,17 @@ pub enum Exemption {
     UnansweredShareFetch,
     /// The owner of a record could not acknowledge it, and the leader may have discarded its locks.
     ShareLocksDiscarded,
+    /// A push link repeats a record after a crash or a leader change in its topic, or after a
+    /// shutdown that timed out waiting for the other cluster.
+    LinkFailedOver,
+    /// A push link repeats a record, and the other cluster expires producers within seconds.
+    LinkProducerExpired,
+    /// A mirrored partition has stopped after its source may have lost records, and the two final
+    /// logs do not show the difference.
+    LinkSourceCut,
+    /// A mirror is not compared with a single node that may have lost records without a new leader
+    /// epoch, which no consumer can detect (docs/users/guarantees.md).
+    LinkSourceEpochKept,
 }
 
 impl Exemption {
@@ -182,6 +193,10 @@ impl Exemption {
             Self::DeletedUnobserved => "deleted-unobserved",
             Self::UnansweredShareFetch => "unanswered-share-fetch",
             Self::ShareLocksDiscarded => "share-locks-discarded",
+            Self::LinkFailedOver => "link-failed-over",
+            Self::LinkProducerExpired => "link-producer-expired",
+            Self::LinkSourceCut => "link-source-cut",
+            Self::LinkSourceEpochKept => "link-source-epoch-kept",
         }
     }
 }

@@ -265,8 +265,6 @@ pub struct History {
     pub other_acked: BTreeMap<TopicPartition, Vec<(i64, i64)>>,
     /// The workloads' own parts.
     parts: Extensions,
-    /// Property violations detected during the run.
-    pub failures: Vec<Failure>,
     /// Number of records acknowledged.
     pub acked: u64,
     /// Number of records read.

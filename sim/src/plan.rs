@@ -8,6 +8,7 @@ mod controller;
 mod describe;
 pub(crate) mod fault;
 mod fault_keys;
+mod linked;
 mod mark_fault;
 pub(crate) mod peer_kind;
 mod profile;
@@ -34,13 +35,14 @@ use serde::{Deserialize, Serialize};
 use crate::keys::{Via, Within, key_names, ms, number, yes};
 use crate::mutant::Mutant;
 
-pub use crate::exec::CLUSTER_SEEDS;
+pub use crate::exec::{CLUSTER_SEEDS, LINK_SEEDS};
 pub use bad_disks::{Corruption, DiskChange, FileCorruption, Files};
 pub use clock::Clock;
 pub use cluster::kind;
 pub use compression::CompressionPlan;
 pub use describe::counted;
 pub use fault::Fault;
+pub(crate) use linked::LOSSY_PARTITION;
 pub use mark_fault::{MarkFault, MarkHit};
 pub(crate) use profile::Profile;
 pub use qos2_step::Qos2Step;
@@ -195,6 +197,9 @@ pub struct Plan {
     /// The longest allowed gap between two acknowledgements of a partition.
     #[serde(skip)]
     pub unavailability_max: Option<Duration>,
+    /// The brokers, topics and faults of a second cluster. See [`Plan::other_cluster`].
+    #[serde(skip)]
+    pub(crate) other: Option<Box<Plan>>,
     /// A planted bug.
     #[serde(skip)]
     pub mutant: Option<Mutant>,

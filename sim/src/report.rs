@@ -9,13 +9,16 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::client::API_EVENTS;
-use crate::plan::{CLUSTER_SEEDS, counted};
+use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, counted};
 use crate::run::Judged;
 use crate::simulation::Outcome;
 use crate::workloads;
 
 pub use entry::Entry;
 pub use run_report::{Origin, RunReport};
+
+/// The number of runs with two clusters from which on a batch must reach their coverage events.
+const WITH_LINKS_SEEDS: u64 = 200;
 
 /// Totals over the runs of a batch.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +27,8 @@ pub struct Totals {
     pub seeds: u64,
     /// Number of cluster runs.
     pub clusters: u64,
+    /// Number of runs with two clusters, which are not counted in `clusters`.
+    pub links: u64,
     /// Number of runs that violated a property.
     pub failed: u64,
     /// Virtual time of all runs.
@@ -50,7 +55,8 @@ impl Totals {
     /// Adds one run.
     pub fn add(&mut self, outcome: &Outcome) {
         self.seeds += 1;
-        self.clusters += u64::from(outcome.seed >= CLUSTER_SEEDS);
+        self.clusters += u64::from((CLUSTER_SEEDS..LINK_SEEDS).contains(&outcome.seed));
+        self.links += u64::from(outcome.seed >= LINK_SEEDS);
         self.failed += u64::from(outcome.failure.is_some());
         self.virtual_time += outcome.virtual_time;
         self.acked += outcome.acked;
@@ -74,7 +80,7 @@ impl Totals {
 
     /// The coverage events that a batch of this size must hit but did not.
     pub fn unhit(&self) -> Vec<&'static str> {
-        let single_node = self.seeds - self.clusters;
+        let single_node = self.seeds - self.clusters - self.links;
         let due = |events: &'static [&'static str], there: u64, seeds: u64| {
             let events = if there < seeds { &[] } else { events };
             let count = |event: &str| self.marks.get(event).or(self.fault_counts.get(event));
@@ -88,6 +94,11 @@ impl Totals {
             .chain(due(&OF_CLIENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .chain(workloads::coverage().flat_map(|it| due(it, single_node, RARELY_SEEDS)))
             .chain(workloads::coverage().flat_map(|it| due(it, self.clusters, IN_CLUSTERS_SEEDS)))
+            .chain(due(
+                workloads::coverage_of_links(),
+                self.links,
+                WITH_LINKS_SEEDS,
+            ))
             .chain(due(&API_EVENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()
     }

@@ -11,7 +11,7 @@ pub(crate) mod store;
 mod topics;
 mod workload;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -100,6 +100,10 @@ pub struct Run {
     pub(crate) setup: Setup,
     /// The workloads, in the order in which they start and finish.
     pub(crate) workloads: Vec<Box<dyn Workload>>,
+    /// The second cluster of a run with links. Only the first cluster has it.
+    pub(crate) other: Option<Rc<Run>>,
+    /// The first violation in either cluster.
+    violation: Rc<OnceCell<Failure>>,
     state: Extensions,
 }
 
@@ -111,6 +115,7 @@ impl Run {
         world: Rc<SimCluster>,
         trace: Trace,
         marks: Marks,
+        other: Option<Rc<Self>>,
     ) -> Rc<Self> {
         let net = world.net().machine(CLIENTS);
         Rc::new(Self {
@@ -135,6 +140,10 @@ impl Run {
             retention: RefCell::default(),
             remote: RefCell::default(),
             workloads,
+            violation: other
+                .as_ref()
+                .map_or_else(Rc::default, |other| Rc::clone(&other.violation)),
+            other,
             state: Extensions::default(),
         })
     }
@@ -176,7 +185,7 @@ impl Run {
 
     /// The first violation detected so far.
     pub fn first_violation(&self) -> Option<Failure> {
-        self.history.borrow().failures.first().cloned()
+        self.violation.get().cloned()
     }
 
     /// Every partition of the plan.
@@ -306,7 +315,21 @@ impl Run {
             Event::Fault(format!("{VIOLATION}: {}", failure.property).into()),
         );
         self.trace.freeze();
-        self.history.borrow_mut().failures.push(failure);
+        self.violation.get_or_init(|| self.locate(failure));
+    }
+
+    /// Makes a `failure` of the second cluster say so. The timeline cannot follow its subject.
+    pub(crate) fn locate(&self, mut failure: Failure) -> Failure {
+        if self.trace.is_of_other_cluster() {
+            failure.detail = format!("in the other cluster, {}", failure.detail);
+            failure.subject = Box::default();
+        }
+        failure
+    }
+
+    /// This cluster, and then the other one if there is one.
+    pub(crate) fn clusters(self: &Rc<Self>) -> impl Iterator<Item = &Rc<Self>> {
+        std::iter::once(self).chain(&self.other)
     }
 
     /// Logs a failed request. Only a malformed response is a violation.

@@ -49,14 +49,13 @@ impl Scenario {
         let table: toml::Table = text.parse().map_err(|error| format!("{error}"))?;
         let file = Fields::new("the file", &table);
         let title = file.text("title")?.ok_or("the scenario has no title")?;
-        let mut plan = cluster::base_plan(&file.table_or_empty("cluster")?)?;
-        plan.safety = file.time("safety")?.unwrap_or(Duration::from_secs(10));
-        for topic in file.tables("topic")? {
-            cluster::add_topic(&mut plan, &topic)?;
-        }
-        add_settings(&mut plan, &file.table_or_empty("settings")?)?;
-        for step in file.tables("at")? {
-            plan.steps.push(at::read_step(&step, plan.brokers)?);
+        let safety = file.time("safety")?.unwrap_or(Duration::from_secs(10));
+        let mut plan = read_cluster(&file, safety)?;
+        if let Some(fields) = file.table("other")? {
+            let other = read_cluster(&fields, safety)?;
+            fields.done()?;
+            validate(&other)?;
+            plan.other = Some(Box::new(other));
         }
         plan.remote = file.table("remote")?.map(|it| it.parse()).transpose()?;
         plan.upgrade = file.table_or_empty("upgrade")?.parse()?;
@@ -70,7 +69,6 @@ impl Scenario {
             Some("majority") => true,
             Some(other) => return Err(format!("heal = {other:?}: expected all or majority")),
         };
-        plan.steps.sort_by_key(|step| step.at);
         let allows_late = file.flag("late_faults")?.unwrap_or(false);
         let late = plan.steps.iter().find(|step| step.at >= plan.safety);
         if let Some(late) = late.filter(|_| !allows_late) {
@@ -122,6 +120,21 @@ impl Scenario {
             ..self.plan.clone()
         }
     }
+}
+
+/// Parses the brokers, topics, settings and faults of one cluster.
+fn read_cluster(fields: &Fields<'_>, safety: Duration) -> Result<Plan, String> {
+    let mut plan = cluster::base_plan(&fields.table_or_empty("cluster")?)?;
+    plan.safety = safety;
+    for topic in fields.tables("topic")? {
+        cluster::add_topic(&mut plan, &topic)?;
+    }
+    add_settings(&mut plan, &fields.table_or_empty("settings")?)?;
+    for step in fields.tables("at")? {
+        plan.steps.push(at::read_step(&step, plan.brokers)?);
+    }
+    plan.steps.sort_by_key(|step| step.at);
+    Ok(plan)
 }
 
 /// Parses the table `settings`.

@@ -1,11 +1,13 @@
 //! Runs one seed: startup, faults, healing and checks.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
+use highwater_runtime::task::{LocalBoxFuture, join_all};
 use highwater_sim_runtime::{DiskCounts, SimNet, SimObjects};
 use highwater_timeline::Recorder;
 use highwater_timeline::text::joined;
@@ -19,7 +21,7 @@ use crate::exec::VirtualTime;
 use crate::history::Failure;
 use crate::mutant::Mutant;
 use crate::plan::{MarkHit, Plan};
-use crate::run::{CheckInput, Judged, Phase, Run};
+use crate::run::{CheckInput, Judged, Phase, Run, Workload};
 use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
 use crate::watch::converge;
 use crate::{exec, nemesis, watch, workloads};
@@ -240,8 +242,37 @@ fn aborted(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
 
 /// Builds the brokers and clients of `plan` without starting them.
 pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Run> {
-    let seed = plan.seed;
     highwater_types::override_knobs(plan.knobs());
+    let other = plan.other_cluster().map(|other| {
+        build_cluster(
+            other,
+            Vec::new(),
+            &trace.of_other_cluster(),
+            &Marks::default(),
+            None,
+        )
+    });
+    let workloads = workloads::of(&plan);
+    let run = build_cluster(plan, workloads, trace, marks, other);
+    if let Some(other) = &run.other {
+        for (from, to) in [(&run, other), (other, &run)] {
+            from.cluster
+                .nodes()
+                .iter()
+                .for_each(|node| node.add_uplink(to.cluster.net()));
+        }
+    }
+    run
+}
+
+fn build_cluster(
+    plan: Plan,
+    workloads: Vec<Box<dyn Workload>>,
+    trace: &Trace,
+    marks: &Marks,
+    other: Option<Rc<Run>>,
+) -> Rc<Run> {
+    let seed = plan.seed;
     let net = SimNet::new(seed, Arc::new(VirtualTime));
     net.set_faults(|faults| {
         faults.delay_us_min = 50;
@@ -267,8 +298,7 @@ pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Run> {
     };
     let nodes: Vec<Node> = (1..=plan.brokers).map(node).collect();
     let world = Rc::new(SimCluster::new(&plan, nodes, net, trace, marks));
-    let workloads = workloads::of(&plan);
-    Run::new(plan, workloads, world, trace.clone(), marks.clone())
+    Run::new(plan, workloads, world, trace.clone(), marks.clone(), other)
 }
 
 async fn simulate(plan: Plan, trace: Trace, marks: Marks) -> Outcome {
@@ -278,23 +308,35 @@ async fn simulate(plan: Plan, trace: Trace, marks: Marks) -> Outcome {
     if let Some(recorder) = trace.recorder() {
         sample_each_step(recorder, &run);
     }
-    let world = Rc::clone(&run.cluster);
-    exec::spawn(watch::quorum::run(Rc::clone(&run)));
+    for one in run.clusters() {
+        exec::spawn(watch::quorum::run(Rc::clone(one)));
+    }
     let result = phases(&run).await;
-    world.quorum().inbox().close();
     let failure = run.first_violation().or(result.clone().err());
-    let (fault_counts, faults_without_effect) = run.faults.counts(&world);
+    let (mut fault_counts, mut faults_without_effect) = (FaultCounts::new(), 0);
+    for one in run.clusters() {
+        one.cluster.quorum().inbox().close();
+        let (counts, without_effect) = one.faults.counts(&one.cluster);
+        add_counts(&mut fault_counts, counts);
+        faults_without_effect += without_effect;
+    }
     if let Some(failure) = &failure {
         let what = format!("{VIOLATION}: {}: {}", failure.property, failure.detail);
         trace.add(exec::now(), Event::Fault(what.into()));
         trace.freeze();
     }
-    run.phase.set(Phase::Done);
+    run.clusters().for_each(|one| one.phase.set(Phase::Done));
     let virtual_time = exec::now();
-    let disk = disk_counts(world.nodes());
+    let nodes = Vec::from_iter(run.clusters().flat_map(|one| one.cluster.nodes()).cloned());
+    let disk = disk_counts(&nodes);
     // Kill all processes; otherwise their memory would never be freed.
-    world.nodes().iter().for_each(Node::kill);
+    nodes.iter().for_each(Node::kill);
     exec::sleep(Duration::from_secs(3)).await;
+    let (mut exemptions, mut marks) = (BTreeMap::new(), BTreeMap::new());
+    for one in run.clusters() {
+        add_counts(&mut marks, one.marks.counts());
+        add_counts(&mut exemptions, one.exemptions.counts());
+    }
     let history = run.history.borrow();
     Outcome {
         seed,
@@ -305,13 +347,19 @@ async fn simulate(plan: Plan, trace: Trace, marks: Marks) -> Outcome {
         log: Vec::new(),
         fault_counts,
         faults_without_effect,
-        exemptions: run.exemptions.counts(),
+        exemptions,
         judged: result.unwrap_or_default(),
-        marks: marks.counts(),
+        marks,
         mark_hits: Vec::new(),
         disk,
         acked: history.acked,
         read: history.records_read,
+    }
+}
+
+fn add_counts(sums: &mut BTreeMap<&'static str, u64>, counts: BTreeMap<&'static str, u64>) {
+    for (name, count) in counts {
+        *sums.entry(name).or_default() += count;
     }
 }
 
@@ -334,26 +382,51 @@ fn disk_counts(nodes: &[Node]) -> DiskCounts {
 
 /// Runs the phases in order: startup, faults, healing, liveness checks, final checks.
 async fn phases(run: &Rc<Run>) -> Result<Judged, Failure> {
-    start_brokers(run).await?;
-    create_planned_topics(run).await?;
+    in_each_cluster(run, async |one| {
+        start_brokers(one).await?;
+        create_planned_topics(one).await
+    })
+    .await?;
     for workload in &run.workloads {
         workload.set_up(run).await?;
     }
     run.log("run", CLIENTS_START.to_owned());
     run.workloads.iter().for_each(|it| it.start(run));
-    exec::spawn(watch::run(Rc::clone(run)));
-    nemesis::run(run).await;
-    match run.first_violation() {
-        Some(seen) => Err(seen),
-        None => {
-            let judged = heal_and_check(run).await?;
-            watch::stored::check(run)?;
-            // Last, because they may wait, which must not change what the other checks see.
-            watch::asked::await_state(run).await?;
-            converge::await_health(run).await?;
-            Ok(judged)
-        }
+    in_each_cluster(run, async |one| {
+        exec::spawn(watch::run(Rc::clone(one)));
+        nemesis::run(one).await;
+        one.first_violation().map_or(Ok(()), Err)?;
+        heal(one).await
+    })
+    .await?;
+    drain(run).await?;
+    for workload in &run.workloads {
+        workload.finish(run).await?;
     }
+    let judged = Cell::new(Judged::default());
+    in_each_cluster(run, async |one| {
+        let mut counts = check(one).await?;
+        counts.add(judged.get());
+        judged.set(counts);
+        watch::stored::check(one)?;
+        // Last, because they may wait, which must not change what the other checks see.
+        watch::asked::await_state(one).await?;
+        converge::await_health(one).await
+    })
+    .await?;
+    Ok(judged.get())
+}
+
+/// Runs `step` in both clusters at once, or in the only one.
+async fn in_each_cluster(
+    run: &Rc<Run>,
+    step: impl AsyncFn(&Rc<Run>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let step = &step;
+    let steps = run.clusters().map(|one| -> LocalBoxFuture<'_, _> {
+        Box::pin(async move { step(one).await.map_err(|failure| one.locate(failure)) })
+    });
+    join_all(steps.collect()).await.into_iter().collect()
 }
 
 /// Starts every broker on its empty disk.
@@ -375,13 +448,12 @@ pub(crate) async fn start_brokers(run: &Run) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Ends the faults and checks that the cluster recovers and that every property holds.
-async fn heal_and_check(run: &Rc<Run>) -> Result<Judged, Failure> {
-    let is_single_node = run.cluster.is_single_node();
+/// Ends the faults and checks that the cluster recovers.
+async fn heal(run: &Rc<Run>) -> Result<(), Failure> {
     run.workloads.iter().for_each(|it| it.heal(run));
     nemesis::heal(run).await?;
     run.reassignments_stopped.set(true);
-    if !is_single_node {
+    if !run.cluster.is_single_node() {
         for workload in &run.workloads {
             workload.settle(run).await?;
         }
@@ -394,7 +466,12 @@ async fn heal_and_check(run: &Rc<Run>) -> Result<Judged, Failure> {
         }
         recovered?;
     }
-    run.phase.set(Phase::Drain);
+    Ok(())
+}
+
+/// Waits for the clients to finish.
+async fn drain(run: &Rc<Run>) -> Result<(), Failure> {
+    run.clusters().for_each(|one| one.phase.set(Phase::Drain));
     let until = exec::now() + DRAIN_LIMIT;
     let is_busy = || !run.busy.borrow().is_empty() && run.first_violation().is_none();
     while is_busy() && exec::now() < until {
@@ -412,10 +489,12 @@ async fn heal_and_check(run: &Rc<Run>) -> Result<Judged, Failure> {
         let property = "progress: clients finish their pending work after the faults end";
         return Err(Failure::liveness(property, what));
     }
-    for workload in &run.workloads {
-        workload.finish(run).await?;
-    }
-    if !is_single_node {
+    Ok(())
+}
+
+/// Checks the final state.
+async fn check(run: &Rc<Run>) -> Result<Judged, Failure> {
+    if !run.cluster.is_single_node() {
         converge::await_equal_replicas(run).await?;
     }
     let finals = finals::read(run).await?;

@@ -20,6 +20,9 @@ pub const VERSION: u32 = 4;
 /// The most events that are kept. Only a run that does not terminate has more.
 const KEPT: usize = 500_000;
 
+/// What is added to the numbers of the second cluster's disks.
+const OTHER_DISKS: u8 = 10;
+
 /// The start of the fault event that lists the plan.
 pub const PLAN: &str = "plan of seed";
 
@@ -72,6 +75,31 @@ pub enum Event {
     },
 }
 
+impl Event {
+    /// Gives the event a source that the first cluster does not have.
+    fn in_other_cluster(mut self) -> Self {
+        let (client, what) = match &mut self {
+            Self::Disk { node, .. } => {
+                *node += OTHER_DISKS;
+                return self;
+            }
+            Self::Fault(what)
+                if what.starts_with(VIOLATION) || what.starts_with(PLAN) || &**what == HEALING =>
+            {
+                return self;
+            }
+            Self::Fault(what) => return Self::Fault(format!("other cluster: {what}").into()),
+            Self::Broker { node, what } => (format!("other{node}"), std::mem::take(what)),
+            Self::Mark { node, event } => (format!("other-mark{node}"), (*event).into()),
+            Self::Client { client, what } => (format!("other-{client}"), std::mem::take(what)),
+        };
+        Self::Client {
+            client: client.into(),
+            what,
+        }
+    }
+}
+
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -96,7 +124,11 @@ impl fmt::Display for Event {
 
 /// One run's trace. Clones share the same state, which outlives a run that panics.
 #[derive(Clone)]
-pub struct Trace(Arc<Mutex<Inner>>);
+pub struct Trace {
+    inner: Arc<Mutex<Inner>>,
+    /// See [`Trace::of_other_cluster`].
+    is_of_other_cluster: bool,
+}
 
 struct Inner {
     hash: Fnv,
@@ -160,7 +192,23 @@ impl Trace {
             text,
             recorder: None,
         };
-        Self(Arc::new(Mutex::new(inner)))
+        Self {
+            inner: Arc::new(Mutex::new(inner)),
+            is_of_other_cluster: false,
+        }
+    }
+
+    /// The same trace for the second cluster of a run. Its events get other sources, and a timeline
+    /// only lists them.
+    pub(crate) fn of_other_cluster(&self) -> Self {
+        Self {
+            is_of_other_cluster: true,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn is_of_other_cluster(&self) -> bool {
+        self.is_of_other_cluster
     }
 
     /// Also passes every event to `recorder`, and makes the run report its state to it.
@@ -171,7 +219,10 @@ impl Trace {
 
     /// The recorder, if the run is recorded for a timeline.
     pub(crate) fn recorder(&self) -> Option<Recorder> {
-        self.lock().recorder.clone()
+        self.lock()
+            .recorder
+            .clone()
+            .filter(|_| !self.is_of_other_cluster)
     }
 
     /// Calls `add` if the run is recorded for a timeline. The hash does not change.
@@ -183,18 +234,24 @@ impl Trace {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         // A panic elsewhere in the run must not hide the trace that leads to it.
-        self.0
+        self.inner
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Adds an event that happened at the virtual time `at`.
     pub fn add(&self, at: Duration, event: Event) {
+        let event = if self.is_of_other_cluster {
+            event.in_other_cluster()
+        } else {
+            event
+        };
         let mut inner = self.lock();
         at.hash(&mut inner.hash);
         event.hash(&mut inner.hash);
         inner.count += 1;
-        if let Some(recorder) = &inner.recorder {
+        let is_other_disk = self.is_of_other_cluster && matches!(event, Event::Disk { .. });
+        if let Some(recorder) = inner.recorder.as_ref().filter(|_| !is_other_disk) {
             add_event(&mut recorder.lock(), at, &event);
         }
         inner.text.add(|| format_line(at, &event));

@@ -185,6 +185,7 @@ pub fn is_compacted(run: &Run, topic: &str) -> bool {
     let plan = &run.plan;
     let partition = plan.partition(topic, 0);
     topic.starts_with("__")
+        || run.setup.compacted_topics.contains(&topic)
         || run.setup.topic_setting(topic, "cleanup.policy") == Some("compact")
         || partition.is_some_and(|partition| plan.topic(partition).compaction.is_some())
 }

@@ -10,6 +10,7 @@ mod groups;
 mod inspector;
 pub(crate) mod keyed;
 mod limits;
+mod links;
 mod log;
 mod maintenance;
 pub(crate) mod mqtt;
@@ -26,7 +27,7 @@ mod vanishing;
 use highwater_sim_runtime::stream;
 
 use crate::keys::Fields;
-use crate::plan::{Plan, Profile, WorkloadPlans};
+use crate::plan::{LINK_SEEDS, Plan, Profile, WorkloadPlans};
 use crate::run::Workload;
 
 /// In the order in which they are drawn, started and checked.
@@ -51,6 +52,9 @@ const ALL: &[Kind] = &[
     // Last, because it removes the faults that the others have drawn.
     Kind::of::<maintenance::Maintenance>(),
 ];
+
+/// The only workload of a run with two clusters.
+const LINKS: Kind = Kind::of::<links::LinksPlan>();
 
 /// The associated functions of one workload.
 struct Kind {
@@ -94,6 +98,9 @@ impl Kind {
 impl Plan {
     /// Generates the plan for `seed`.
     pub fn draw(seed: u64) -> Self {
+        if seed >= LINK_SEEDS {
+            return Self::draw_two_clusters(seed, LINKS.draw);
+        }
         let mut plan = Self::draw_with(seed, |plan| ALL.iter().for_each(|it| (it.draw)(plan)));
         if Profile::of(seed) == Profile::Quiet {
             quiet::lengthen(&mut plan);
@@ -104,15 +111,26 @@ impl Plan {
 
 /// Adds the workloads of a scenario `file` to `plan`.
 pub(crate) fn parse(file: &Fields<'_>, plan: &mut Plan) -> Result<(), String> {
+    if plan.other.is_some() {
+        return (LINKS.parse)(file, plan);
+    }
     ALL.iter().try_for_each(|it| (it.parse)(file, plan))
 }
 
 /// The workloads that `plan` has.
 pub(crate) fn of(plan: &Plan) -> Vec<Box<dyn Workload>> {
-    ALL.iter().filter_map(|it| (it.get)(plan)).collect()
+    ALL.iter()
+        .chain([&LINKS])
+        .filter_map(|it| (it.get)(plan))
+        .collect()
 }
 
 /// [`Workload::coverage`] of each workload.
 pub(crate) fn coverage() -> impl Iterator<Item = &'static [&'static str]> {
     ALL.iter().map(|it| (it.coverage)())
+}
+
+/// [`Workload::coverage`] of the runs with two clusters.
+pub(crate) fn coverage_of_links() -> &'static [&'static str] {
+    (LINKS.coverage)()
 }

@@ -12,6 +12,7 @@ use super::activity::FaultCounts;
 use super::process::{PEER_PORT, PORT};
 use super::quorum::Inbox;
 use super::runtime::Marks;
+use super::uplink::Uplink;
 use super::{CLIENTS, Scope};
 use crate::exec;
 use crate::plan::{Action, MessageFault, MessageKind, MessageRule, Plan, Step, peer_kind};
@@ -160,7 +161,7 @@ impl State {
     /// or breaks, so a lost message resets it. A duplicated request models a client retry; only the
     /// first response reaches the client.
     fn filter_client_message(&mut self, passing: &InFlightMessage<'_>) -> Delivery {
-        let is_request = passing.from == CLIENTS;
+        let is_request = passing.from == CLIENTS || Uplink::is_machine(passing.from);
         // A request starts with its API key and version, a response with its correlation id.
         let number_at = if is_request { 4 } else { 0 };
         let (key, number) = (

@@ -1,7 +1,8 @@
 //! A simulated broker machine: its disk, network endpoint, process and power state.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use highwater_sim_runtime::{DiskEvent, Faults, Image, SimDisk, SimNet, SimObject
 use super::installation::Installation;
 use super::process;
 use super::runtime::{MachineState, Marks, ProcessEnv, seed_of};
+use super::uplink::Uplink;
 use crate::exec;
 use crate::exec::Machine;
 use crate::latency::Device;
@@ -50,6 +52,7 @@ struct Inner {
     number: u8,
     plan: Plan,
     net: SimNet,
+    uplink: OnceLock<Uplink>,
     objects: SimObjects,
     device: Device,
     machine_state: MachineState,
@@ -72,6 +75,8 @@ struct Inner {
     final_metadata: Lock<Option<(u64, Arc<MetadataState>)>>,
     stop: Lock<Stop>,
     last_stop: Lock<Option<(u64, Duration)>>,
+    /// See [`Node::clean_shutdown_time`].
+    clean_shutdowns: Lock<BTreeMap<u64, Duration>>,
     machine: Lock<Option<Machine>>,
 }
 
@@ -143,6 +148,7 @@ impl Node {
             startup_limits: Lock::new(plan.setup().startup_limits),
             plan,
             net: net.machine(number),
+            uplink: OnceLock::new(),
             objects: objects.clone(),
             device,
             machine_state: MachineState::default(),
@@ -154,6 +160,7 @@ impl Node {
             fatal_files: Lock::default(),
             losses: Lock::default(),
             last_stop: Lock::default(),
+            clean_shutdowns: Lock::default(),
             disk_number: Lock::default(),
             status: Lock::new(Status::Down),
             server: Lock::new(None),
@@ -222,6 +229,22 @@ impl Node {
         &self.inner.net
     }
 
+    /// Connects the machine to the network of another cluster, before its first process starts.
+    pub(crate) fn add_uplink(&self, other: &SimNet) {
+        self.inner
+            .uplink
+            .get_or_init(|| Uplink::new(other, self.number()));
+    }
+
+    /// The connection to the network of another cluster, if the run has one.
+    pub(crate) fn uplink(&self) -> Option<&Uplink> {
+        self.inner.uplink.get()
+    }
+
+    fn nets(&self) -> impl Iterator<Item = &SimNet> {
+        std::iter::once(self.net()).chain(self.uplink().map(Uplink::net))
+    }
+
     /// The object store, which all machines share.
     pub fn objects(&self) -> &SimObjects {
         &self.inner.objects
@@ -279,7 +302,7 @@ impl Node {
             self.kill();
             self.replace_disk();
         }
-        self.inner.net.power_on();
+        self.nets().for_each(SimNet::power_on);
         if self.inner.machine.lock().is_some() {
             self.apply_mutant();
             if !self.trusts_page_cache() {
@@ -365,7 +388,7 @@ impl Node {
         self.set(Status::Starting);
         *self.inner.stop.lock() = Stop::default();
         let ended = process::run(&self, &self.inner.plan, self.new_process()).await;
-        self.inner.net.kill();
+        self.nets().for_each(SimNet::kill);
         self.set(Status::Ended(ended));
     }
 
@@ -425,6 +448,21 @@ impl Node {
         *self.inner.last_stop.lock()
     }
 
+    /// Records that the process has completed a clean shutdown.
+    pub(super) fn note_clean_shutdown(&self) {
+        if let Some((incarnation, requested)) = self.last_stop().filter(|_| self.is_running()) {
+            self.inner
+                .clean_shutdowns
+                .lock()
+                .insert(incarnation, exec::now() - requested);
+        }
+    }
+
+    /// How long the clean shutdown of `incarnation` took, if it had one.
+    pub fn clean_shutdown_time(&self, incarnation: u64) -> Option<Duration> {
+        self.inner.clean_shutdowns.lock().get(&incarnation).copied()
+    }
+
     /// Requests a clean shutdown.
     pub fn stop(&self) {
         *self.inner.last_stop.lock() = Some((self.disk().incarnation(), exec::now()));
@@ -466,9 +504,9 @@ impl Node {
         self.machine(Machine::pause);
         self.disk().freeze();
         if loses_power {
-            self.inner.net.power_off()
+            self.nets().for_each(SimNet::power_off)
         } else {
-            self.inner.net.kill()
+            self.nets().for_each(SimNet::kill)
         }
     }
 
@@ -481,7 +519,7 @@ impl Node {
     pub fn kill(&self) {
         self.machine(Machine::kill);
         self.disk().kill();
-        self.inner.net.kill();
+        self.nets().for_each(SimNet::kill);
         self.set(Status::Down);
     }
 
@@ -489,7 +527,7 @@ impl Node {
     pub fn power_loss(&self, tear: Tear) {
         self.machine(Machine::kill);
         self.disk().power_loss_with(tear);
-        self.inner.net.power_off();
+        self.nets().for_each(SimNet::power_off);
         self.set(Status::Down);
     }
 

@@ -69,6 +69,9 @@ pub async fn run(node: &Node, plan: &Plan, runtime: Runtime) -> String {
             counted(report.offline.len(), "partition"),
         )
     });
+    if let Some(uplink) = node.uplink() {
+        server.links().set_dialer(Arc::new(uplink.clone()));
+    }
     let setup = plan.setup();
     let hubs = setup.hubs;
     // Each call of `serve` stands for one core. The first also has the Kafka listeners.
@@ -115,6 +118,7 @@ pub async fn run(node: &Node, plan: &Plan, runtime: Runtime) -> String {
             {
                 node.mark("workload.unclean-log-at-shutdown");
             }
+            node.note_clean_shutdown();
             "stopped cleanly".to_owned()
         }
         Err(error) => format!("stopped: {error}"),

@@ -58,6 +58,26 @@ impl Table {
         self.add("", "", value, nested)
     }
 
+    /// Adds the name of an enum variant as `do`, then what `between` adds, and then the variant's fields.
+    pub fn with_variant(
+        self,
+        variant: &impl Serialize,
+        between: impl FnOnce(Self) -> Self,
+    ) -> Self {
+        let (name, fields) =
+            match toml::Value::try_from(variant).expect("every step can be serialized") {
+                toml::Value::Table(variant) => {
+                    variant.into_iter().next().expect("a variant has a name")
+                }
+                name => (
+                    name.as_str().unwrap_or_default().to_owned(),
+                    toml::Table::new().into(),
+                ),
+            };
+        // A field may replace the name with one of its aliases.
+        between(self.text("do", name)).with_tables(&fields, &["match"])
+    }
+
     fn add(mut self, prefix: &str, name: &str, value: toml::Value, nested: &[&str]) -> Self {
         let key = format!("{prefix}{name}");
         match (value.clone().try_into(), value) {

@@ -51,7 +51,7 @@ impl Plan {
     pub(crate) fn draw_with(seed: u64, add_workloads: impl FnOnce(&mut Self)) -> Self {
         let mut plan = Self::draw_machines(seed);
         if seed >= CLUSTER_SEEDS {
-            plan.add_brokers();
+            plan.add_brokers(&[3, 3, 3, 3, 3, 3, 4, 4, 5, 2]);
         }
         let has_faults = Profile::of(seed).has_faults();
         if has_faults {
@@ -79,7 +79,7 @@ impl Plan {
     }
 
     /// Draws a single node without faults.
-    fn draw_machines(seed: u64) -> Self {
+    pub(super) fn draw_machines(seed: u64) -> Self {
         let rng = &mut stream(seed, "plan");
         let sometimes = |rng: &mut SimRng, permille, low, high| {
             u32::from(chance(rng, permille)) * pick(rng, low, high) as u32
@@ -116,10 +116,10 @@ impl Plan {
         }
     }
 
-    /// Turns the single node into a cluster, usually of three brokers.
-    fn add_brokers(&mut self) {
+    /// Turns the single node into a cluster with one of `counts` brokers.
+    pub(super) fn add_brokers(&mut self, counts: &[u8]) {
         let rng = &mut stream(self.seed, "plan.cluster");
-        self.brokers = one_of(rng, &[3, 3, 3, 3, 3, 3, 4, 4, 5, 2]);
+        self.brokers = one_of(rng, counts);
         if !Profile::of(self.seed).has_faults() {
             // A cluster of two is unavailable while its only voter restarts.
             self.brokers = self.brokers.max(3);
@@ -143,7 +143,7 @@ impl Plan {
         self.any_segment = true;
     }
 
-    fn add_common_faults(&mut self) {
+    pub(super) fn add_common_faults(&mut self) {
         let rng = &mut stream(self.seed, "plan.faults");
         let (families, permille) = match self.brokers {
             1 => (&FAMILIES[..SINGLE_NODE_FAMILIES], 500),

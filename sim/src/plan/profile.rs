@@ -2,7 +2,7 @@
 
 use highwater_sim_runtime::stream;
 
-use super::{CLUSTER_SEEDS, pick};
+use super::{CLUSTER_SEEDS, LINK_SEEDS, pick};
 
 /// Selects how the rest of a plan is drawn. A run must not depend on it, because scenarios have seeds too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +25,7 @@ impl Profile {
 
     pub fn of(seed: u64) -> Self {
         match pick(&mut stream(seed, "plan.profile"), 0, 99) {
+            _ if seed >= LINK_SEEDS => Self::Busy,
             0..3 => Self::Quiet,
             3..13 if seed >= CLUSTER_SEEDS => Self::Maintenance,
             13..17 if seed >= CLUSTER_SEEDS => Self::Availability,

@@ -50,14 +50,18 @@ impl Plan {
         if !chance(rng, 800) {
             return;
         }
+        self.provoke_unclean_election(FIRST, rng);
+    }
+
+    pub(super) fn provoke_unclean_election(&mut self, partition: TopicPartition, rng: &mut SimRng) {
         // With a higher value, the followers would be in the ELR, and their election clean.
-        self.topics[0].min_in_sync = 1;
+        self.topics[usize::from(partition.topic)].min_in_sync = 1;
         let alone = self.timeouts.lag_max + pick_ms(rng, 500, 1_500);
         let at = self.draw_time(alone, rng);
         let lasts = self.timeouts.session + pick_ms(rng, 500, 3_000);
-        let action = self.delayed_replication(alone + lasts);
+        let action = self.delayed_replication(partition, alone + lasts);
         self.add_step(at, action);
-        let target = Target::Leader(FIRST);
+        let target = Target::Leader(partition);
         let machine = |fault| Action::Machine { target, fault };
         let action = match pick(rng, 0, 2) {
             0 => machine(Fault::Kill { down: lasts }),
@@ -113,7 +117,7 @@ impl Plan {
                 fault: Fault::Stall { lasts },
             }
         } else {
-            self.delayed_replication(lasts)
+            self.delayed_replication(FIRST, lasts)
         };
         self.steps.iter_mut().for_each(|step| step.at += at + lasts);
         self.safety += at + lasts;
@@ -139,11 +143,11 @@ impl Plan {
         self.add_step(at, action);
     }
 
-    /// Delays the next fetch response of the leader of [`FIRST`] to each other broker.
-    fn delayed_replication(&self, delay: Duration) -> Action {
+    /// Delays the next fetch response of the leader of `partition` to each other broker.
+    fn delayed_replication(&self, partition: TopicPartition, delay: Duration) -> Action {
         Action::Messages(MessageRule {
             kind: MessageKind::Peer(kind("fetched").expect("it is a kind")),
-            from: Some(Target::Leader(FIRST)),
+            from: Some(Target::Leader(partition)),
             after: 0,
             count: u32::from(self.brokers) - 1,
             fault: MessageFault::Delay(delay),
@@ -151,7 +155,7 @@ impl Plan {
     }
 
     /// Draws a time from which on `needed` is left of the safety phase.
-    pub(super) fn draw_time(&self, needed: Duration, rng: &mut SimRng) -> Duration {
+    pub(crate) fn draw_time(&self, needed: Duration, rng: &mut SimRng) -> Duration {
         let latest_ms = self.safety.saturating_sub(needed).as_millis() as u64;
         Duration::from_millis(pick(rng, 400, latest_ms.max(500) - 100))
     }

@@ -42,6 +42,22 @@ pub struct TopicPlan {
 }
 
 impl TopicPlan {
+    /// One partition that keeps all its records, with the usual replication on `brokers` brokers.
+    pub(crate) fn plain(brokers: u8) -> Self {
+        Self {
+            partitions: 1,
+            durability: Durability::Fsync,
+            segment_bytes: 16_384,
+            retention_ms: None,
+            retention_bytes: None,
+            deletes_records: false,
+            compaction: None,
+            replicas: brokers.min(3),
+            min_in_sync: brokers.min(2),
+            unclean: false,
+        }
+    }
+
     pub(crate) fn draw(rng: &mut SimRng) -> Self {
         Self {
             partitions: pick(rng, 1, 4) as i32,

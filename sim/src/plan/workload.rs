@@ -99,6 +99,12 @@ pub(crate) struct Setup {
     pub fills_memory: bool,
     /// Whether operators change the replicas of topics, or their `min.insync.replicas`.
     pub changes_replication: bool,
+    /// The topics that a workload creates itself, and that are compacted.
+    pub compacted_topics: Vec<&'static str>,
+    /// Likewise those whose log start offset may advance.
+    pub shortened_topics: Vec<&'static str>,
+    /// Whether a link copies garbled responses, and with them any settings and log start offsets.
+    pub copies_garbage: bool,
     /// Whether brokers leave the cluster.
     pub decommissions: bool,
     /// Whether the run has only planned operations, which must cost the clients nothing.

@@ -196,6 +196,9 @@ impl<'a> RunReport<'a> {
         for topic in self.plan.describe_topics() {
             write!(f, "\n  {topic}")?;
         }
+        if let Some(other) = &plan.other {
+            write!(f, "\nOther cluster: {}", counted(other.brokers, "broker"))?;
+        }
         let faults = self.faults();
         write!(f, "\n\nFaults: {}", faults.len())?;
         for Entry { at, text, .. } in faults {

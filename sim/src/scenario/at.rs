@@ -99,20 +99,7 @@ fn write_at_mark(table: Table, target: Option<Target>, fault: &MarkFault) -> Tab
 
 /// Writes `do`, `node`, and then the other keys of an enum variant.
 fn write_variant(table: Table, target: Option<Target>, variant: &impl Serialize) -> Table {
-    let (name, fields) = match toml::Value::try_from(variant)
-        .expect("every fault can be serialized")
-    {
-        toml::Value::Table(variant) => variant.into_iter().next().expect("a variant has a name"),
-        name => (
-            name.as_str().unwrap_or_default().to_owned(),
-            toml::Table::new().into(),
-        ),
-    };
-    // A field may replace the name with one of its aliases.
-    table
-        .text("do", name)
-        .optional("node", target, Table::text)
-        .with_tables(&fields, &["match"])
+    table.with_variant(variant, |table| table.optional("node", target, Table::text))
 }
 
 #[cfg(test)]

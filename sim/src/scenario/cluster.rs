@@ -10,19 +10,7 @@ use crate::plan::{Clock, CompactionPlan, Durability, Plan, TopicPlan};
 pub(super) fn base_plan(cluster: &Fields<'_>) -> Result<Plan, String> {
     let mut plan: Plan = read(cluster, "")?;
     let brokers = plan.brokers;
-    let defaults = TopicPlan {
-        partitions: 1,
-        durability: Durability::Fsync,
-        segment_bytes: 16_384,
-        retention_ms: None,
-        retention_bytes: None,
-        deletes_records: false,
-        compaction: None,
-        replicas: brokers.min(3),
-        min_in_sync: brokers.min(2),
-        unclean: false,
-    };
-    plan.topics = vec![topic(cluster, &defaults)?];
+    plan.topics = vec![topic(cluster, &TopicPlan::plain(brokers))?];
     plan.clocks = clocks(cluster, brokers)?;
     cluster.done()?;
     Ok(plan)

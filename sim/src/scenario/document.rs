@@ -76,9 +76,10 @@ impl Document {
         entry.expect("the key is in the document").1 = value;
     }
 
-    /// The positions of the `[[client]]` tables.
+    /// The positions of the `[[client]]` tables, of the steps of a link, and of the other cluster's faults.
     pub fn clients(&self) -> Vec<usize> {
-        let is_client = |nth: &usize| self.tables[*nth].header == "[[client]]";
+        let headers = ["[[client]]", "[[link_at]]", "[[other.at]]"];
+        let is_client = |nth: &usize| headers.contains(&self.tables[*nth].header);
         (0..self.tables.len()).filter(is_client).collect()
     }
 
@@ -98,7 +99,7 @@ impl fmt::Display for Document {
             for (name, value) in entries {
                 match value {
                     // The dots in the name of a setting do not nest tables.
-                    Value::Toml(text) if *header == "[settings]" => {
+                    Value::Toml(text) if header.ends_with("settings]") => {
                         writeln!(f, "{name:?} = {text}")?
                     }
                     Value::Toml(text) => writeln!(f, "{name} = {text}")?,
@@ -119,10 +120,12 @@ impl fmt::Display for Document {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::CLUSTER_SEEDS;
+    use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS};
 
     fn seeds(count: u64) -> impl Iterator<Item = u64> {
-        (1..=count).chain(CLUSTER_SEEDS..CLUSTER_SEEDS + count)
+        (1..=count)
+            .chain(CLUSTER_SEEDS..CLUSTER_SEEDS + count)
+            .chain(LINK_SEEDS..LINK_SEEDS + count / 3)
     }
 
     fn assert_describes(document: &Document, plan: &Plan) {

@@ -27,19 +27,42 @@ impl Document {
         let mut tables = vec![top, cluster(plan)];
         tables.extend(plan.remote.map(|it| Table::new("[remote]").with(&it)));
         tables.push(Table::new("[upgrade]").with(&plan.upgrade));
-        let settings = plan.settings.iter();
-        tables.push(
-            settings.fold(Table::new("[settings]"), |table, (key, value)| {
-                table.text(key, value)
-            }),
-        );
+        tables.push(settings(plan));
         tables.extend(further_topics(plan));
         tables.extend(plan.workloads.iter().flat_map(|(_, it)| it.write()));
         tables.extend(plan.steps.iter().map(at::write_step));
+        tables.extend(plan.other.iter().flat_map(|other| other_cluster(other)));
         let limit = plan.unavailability_max;
         tables.push(Table::new("[expect]").optional("max_unavailable", limit, Table::time));
         Self { tables }
     }
+}
+
+fn other_cluster(plan: &Plan) -> Vec<Table> {
+    let under = |header| move |table| Table { header, ..table };
+    let mut tables = vec![
+        under("[other.cluster]")(cluster(plan)),
+        under("[other.settings]")(settings(plan)),
+    ];
+    tables.extend(
+        further_topics(plan)
+            .into_iter()
+            .map(under("[[other.topic]]")),
+    );
+    tables.extend(
+        plan.steps
+            .iter()
+            .map(at::write_step)
+            .map(under("[[other.at]]")),
+    );
+    tables
+}
+
+fn settings(plan: &Plan) -> Table {
+    let settings = plan.settings.iter();
+    settings.fold(Table::new("[settings]"), |table, (key, value)| {
+        table.text(key, value)
+    })
 }
 
 fn cluster(plan: &Plan) -> Table {

@@ -259,6 +259,8 @@ fn difference(run: &Run) -> Option<String> {
 /// Whether anything in this run deletes old records of the partition.
 fn may_be_shortened(run: &Run, topic: &Topic, partition: u32) -> bool {
     topic.is_tiered()
+        || run.setup.copies_garbage
+        || run.setup.shortened_topics.contains(&&*topic.name)
         || run
             .setup
             .topic_setting(&topic.name, "retention.ms")

@@ -17,7 +17,7 @@ mod metered;
 mod mqtt_connection;
 mod mqtt_tenant;
 mod retained_limit;
-pub(super) mod users;
+pub(crate) mod users;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
