@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::mutant::{Detector, Mutant, ScenarioFile};
 use crate::output::{Format, Output};
-use crate::plan::{CLUSTER_SEEDS, Plan, counted};
+use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, Plan, counted};
 use crate::scenario::Scenario;
 use crate::simulation;
 use crate::simulation::Options;
@@ -89,6 +89,9 @@ fn detect(mutant: Mutant, hunt: Hunt) -> Row {
         (Detector::Scenario(file), None) => (Some(file), 0..0),
         (Detector::Swarm(seeds), None) => (None, seeds),
         (Detector::Swarm(seeds), Some(count)) => (None, seeds.start..seeds.start + count),
+        (Detector::Scenario(file), Some(count)) if file.name.starts_with("links/") => {
+            (None, LINK_SEEDS..LINK_SEEDS + count)
+        }
         // Most bugs in the engine need a cluster. The others are found faster without one.
         (Detector::Scenario(_), Some(count)) => {
             let first = mutant.site().map_or(1, |_| CLUSTER_SEEDS);
