@@ -1,0 +1,369 @@
+//! The idempotent producer of one remote partition: batches, sequence numbers and retries (KIP-98).
+//!
+//! ```text
+//!  queue --> batches: unsent --> in flight --> acknowledged, oldest first
+//!                        ^           |
+//!                        '- failed --'   once no other batch is in flight
+//! ```
+//! Only the outcome of the oldest batch counts, because a broker that has forgotten the producer
+//! accepts a later one out of order.
+//!
+//! While an earlier attempt may have been appended, or may still arrive, a sequence number stays with
+//! its record. The broker then appends each record once, even if its batch is split: it accepts either
+//! the whole batch or its first part, and rejects the other one as out of order. To omit a record after
+//! such an attempt, the partition continues with another producer id.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use highwater_runtime::Backoff;
+use highwater_types::{ProducerIdAndEpoch, plant};
+
+use super::batch::{Batch, State, sequence_after, take_front};
+use super::chunk::{Chunk, SourceId};
+use super::outcome::{Cause, Failure, Outcome};
+use super::source::Stop;
+
+/// A broker detects the retries of a producer's last five batches.
+pub(super) const IN_FLIGHT_MAX: usize = 5;
+/// For how long after an acknowledgement the broker is assumed to know the producer.
+const PIPELINING_TIME: Duration = Duration::from_secs(10);
+/// How long a batch that may have been appended is resent to brokers that reject its sequence number.
+/// A deposed leader does that until the metadata leads to its successor.
+const SEQUENCE_ERROR_TIME: Duration = Duration::from_secs(15);
+/// The retries of a rejected record take at most one part in this many of the connection's time.
+const REJECTED_RETRY_FACTOR: u32 = 10;
+
+/// A batch to be sent.
+#[derive(Clone, Debug)]
+pub(super) struct Attempt {
+    /// Unique in the link.
+    pub(super) id: u64,
+    pub(super) producer: ProducerIdAndEpoch,
+    pub(super) sequence: i32,
+    pub(super) chunks: Vec<Chunk>,
+}
+
+/// What the sender must apply to its other state, in this order.
+#[derive(Debug)]
+pub(super) enum Effect {
+    Acknowledged(Chunk),
+    /// The chunk must be read again.
+    Dropped(Chunk),
+    /// The record was rejected. The stop's `remote_partition` is not set.
+    Stopped(SourceId, Stop),
+    /// A batch of several records with this many bytes was too large.
+    TooLarge(usize),
+    /// The partition must never again start a sequence with this producer.
+    Abandoned(ProducerIdAndEpoch),
+    Failed,
+    /// For the simulator's coverage.
+    Mark(&'static str),
+}
+
+/// One remote partition.
+#[derive(Debug, Default)]
+pub(super) struct Destination {
+    queue: VecDeque<Chunk>,
+    /// With consecutive sequence numbers. Those that are sent precede the others.
+    batches: VecDeque<Batch>,
+    pub(super) producer: Option<ProducerIdAndEpoch>,
+    /// The sequence number of the oldest batch, or else of the next one.
+    pub(super) sequence: i32,
+    acknowledged_at: Option<Duration>,
+    out_of_sequence_since: Option<Duration>,
+    /// The last failure, until the broker accepts a batch or rejects its records.
+    pub(super) failure: Option<Failure>,
+    backoff: Option<Backoff>,
+    pub(super) retry_at: Duration,
+    /// Whether it takes no chunks, so that a failure holds little memory.
+    pub(super) is_blocked: bool,
+    /// The local partitions that wait until it takes chunks.
+    pub(super) waiting: BTreeSet<u32>,
+    /// The broker in whose queue it is.
+    pub(super) scheduled_for: Option<i32>,
+}
+
+impl Destination {
+    /// Queues `chunk`, or drops it while the partition is blocked.
+    pub(super) fn push(&mut self, chunk: Chunk, effects: &mut Vec<Effect>) {
+        self.queue.push_back(chunk);
+        if self.is_blocked {
+            self.drop_queue(effects);
+        }
+    }
+
+    /// Whether [`Destination::next_attempt`] would send a batch, or unblock the partition.
+    pub(super) fn has_work(&self, now: Duration) -> bool {
+        let sent_count = self.sent().count();
+        let is_known = self
+            .acknowledged_at
+            .is_some_and(|at| now < at + PIPELINING_TIME);
+        let may_follow = |batch: &Batch| {
+            is_known && matches!(batch.state, State::InFlight(_)) && !batch.is_suspect
+        };
+        let has_next = match self.batches.get(sent_count) {
+            Some(next) => !next.is_obsolete,
+            None => !self.queue.is_empty() || self.is_blocked && sent_count == 0,
+        };
+        has_next
+            && now >= self.retry_at
+            && sent_count < IN_FLIGHT_MAX
+            && self
+                .sent()
+                .all(|sent| may_follow(sent) && !sent.is_obsolete)
+    }
+
+    /// Whether it has records in memory.
+    pub(super) fn has_records(&self) -> bool {
+        !self.batches.is_empty() || !self.queue.is_empty()
+    }
+
+    /// The ids of the attempts without an outcome.
+    pub(super) fn in_flight(&self) -> impl Iterator<Item = u64> {
+        self.batches.iter().filter_map(|batch| match batch.state {
+            State::InFlight(id) => Some(id),
+            _ => None,
+        })
+    }
+
+    /// The bytes that it holds until its failure ends.
+    pub(super) fn blocked_len(&self) -> usize {
+        let blocked = self.batches.iter().filter(|_| self.is_blocked);
+        blocked.map(Batch::len).sum()
+    }
+
+    /// Returns the next batch, of about `len_max` bytes unless it is resent. Call it when
+    /// [`Destination::has_work`], the leader is connected, and a partition with records has a producer.
+    pub(super) fn next_attempt(
+        &mut self,
+        id: u64,
+        len_max: usize,
+        now: Duration,
+    ) -> Option<Attempt> {
+        if !self.has_records() {
+            self.is_blocked = false;
+            self.failure.take_if(|failure| failure.is_unreachable);
+            return None;
+        }
+        let sent_count = self.sent().count();
+        let sequence = self.sent().fold(self.sequence, sequence_after);
+        if sent_count == self.batches.len() {
+            let chunks = take_front(&mut self.queue, usize::MAX, len_max);
+            self.batches.push_back(Batch::new(chunks));
+        }
+        let batch = &mut self.batches[sent_count];
+        batch.state = State::InFlight(id);
+        batch.sent_at = now;
+        Some(Attempt {
+            id,
+            producer: self.producer.expect("the caller has set a producer"),
+            sequence,
+            chunks: batch.chunks.clone(),
+        })
+    }
+
+    /// Records the outcome of the attempt `id`, unless its batch is gone.
+    pub(super) fn complete(
+        &mut self,
+        id: u64,
+        outcome: Outcome,
+        now: Duration,
+        effects: &mut Vec<Effect>,
+    ) {
+        let mut batches = self.batches.iter_mut();
+        if let Some(batch) = batches.find(|batch| batch.state == State::InFlight(id)) {
+            batch.state = State::Completed(outcome);
+            self.settle(now, effects);
+        }
+    }
+
+    /// Backs off after a failure. No batch may be in flight.
+    pub(super) fn fail(&mut self, failure: Failure, now: Duration, effects: &mut Vec<Effect>) {
+        assert_eq!(self.sent().count(), 0, "a batch is in flight");
+        plant!("link-retry-new-producer" => self.unbatch(effects));
+        if !self.is_uncertain() {
+            self.unbatch(effects);
+        }
+        self.drop_queue(effects);
+        let is_long = failure.problem.needs_operator || failure.is_unreachable;
+        let backoff = self.backoff.get_or_insert(Backoff::PEER);
+        if is_long && backoff.max() < Backoff::OUTAGE.max() {
+            *backoff = Backoff::OUTAGE;
+        }
+        self.retry_at = now + backoff.next_delay();
+        self.acknowledged_at = None;
+        self.is_blocked = true;
+        self.failure = Some(failure);
+        effects.push(Effect::Failed);
+    }
+
+    /// Forgets the failure.
+    pub(super) fn recover(&mut self) {
+        self.failure = None;
+        self.backoff = None;
+        self.is_blocked = false;
+        self.out_of_sequence_since = None;
+    }
+
+    /// Sends no more records of `source`. Resending them could put them behind later records from the
+    /// new leader, so their batch is given up, even if that repeats its other records.
+    pub(super) fn remove_source(
+        &mut self,
+        source: SourceId,
+        now: Duration,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.waiting.remove(&source.partition);
+        self.drop_queued(source, effects);
+        for batch in &mut self.batches {
+            batch.is_obsolete |= batch.chunks.iter().any(|chunk| chunk.source == source);
+        }
+        self.settle(now, effects);
+    }
+
+    /// Drops the chunks that are in no batch yet.
+    pub(super) fn drop_queue(&mut self, effects: &mut Vec<Effect>) {
+        effects.extend(self.queue.drain(..).map(Effect::Dropped));
+    }
+
+    /// Drops everything, because the partition no longer exists.
+    pub(super) fn clear(&mut self, effects: &mut Vec<Effect>) {
+        self.abandon_producer(effects);
+        self.unbatch(effects);
+        self.drop_queue(effects);
+        self.recover();
+    }
+
+    pub(super) fn check(&self) {
+        let sent_count = self.sent().count();
+        assert!(sent_count <= IN_FLIGHT_MAX, "{sent_count} batches are sent");
+        let mut others = self.batches.iter().skip(sent_count);
+        assert!(others.all(|batch| batch.state == State::Unsent));
+        assert!(self.batches.is_empty() || self.producer.is_some());
+        assert!(self.sequence >= 0, "sequence {}", self.sequence);
+        assert!(!self.is_blocked || self.failure.is_some());
+    }
+
+    fn sent(&self) -> impl Iterator<Item = &Batch> {
+        let batches = self.batches.iter();
+        batches.take_while(|batch| batch.state != State::Unsent)
+    }
+
+    fn is_uncertain(&self) -> bool {
+        self.batches.iter().any(|batch| batch.is_uncertain)
+    }
+
+    /// Acts on the outcomes of the oldest batches.
+    fn settle(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        let is_acknowledged =
+            |batch: &mut Batch| batch.state == State::Completed(Outcome::Acknowledged);
+        while let Some(batch) = self.batches.pop_front_if(is_acknowledged) {
+            self.sequence = sequence_after(self.sequence, &batch);
+            self.acknowledged_at = Some(now);
+            self.recover();
+            effects.extend(batch.chunks.into_iter().map(Effect::Acknowledged));
+        }
+        if self.in_flight().next().is_some() {
+            return;
+        }
+        let mut oldest = None;
+        for batch in &mut self.batches {
+            if let State::Completed(outcome) = std::mem::replace(&mut batch.state, State::Unsent) {
+                batch.is_uncertain |=
+                    matches!(outcome, Outcome::Acknowledged | Outcome::Unknown(_));
+                oldest.get_or_insert(outcome);
+            }
+        }
+        if self.batches.front().is_some_and(|batch| batch.is_obsolete) {
+            effects.push(Effect::Mark("link.push-batch-obsolete"));
+            self.unbatch(effects);
+            return self.drop_queue(effects);
+        }
+        match oldest {
+            None | Some(Outcome::Acknowledged) => {}
+            Some(Outcome::Rejected { reason, cause }) => self.narrow(reason, cause, now, effects),
+            Some(Outcome::OutOfSequence(failure)) => {
+                effects.push(Effect::Mark("link.push-out-of-sequence"));
+                let since = *self.out_of_sequence_since.get_or_insert(now);
+                if !self.is_uncertain() || now >= since + SEQUENCE_ERROR_TIME {
+                    self.abandon_producer(effects);
+                    self.unbatch(effects);
+                }
+                self.fail(failure, now, effects);
+            }
+            Some(Outcome::NeedsOtherHeaders(failure)) => {
+                self.unbatch(effects);
+                self.fail(failure, now, effects);
+            }
+            Some(Outcome::NotAppended(failure) | Outcome::Unknown(failure)) => {
+                self.fail(failure, now, effects);
+            }
+        }
+    }
+
+    /// Splits the rejected oldest batch, or stops the source of its only record.
+    fn narrow(&mut self, reason: String, cause: Cause, now: Duration, effects: &mut Vec<Effect>) {
+        self.recover();
+        let oldest = &mut self.batches[0];
+        let record_count = oldest.record_count();
+        if record_count == 1 {
+            let pause = now.saturating_sub(oldest.sent_at) * REJECTED_RETRY_FACTOR;
+            let stop = Stop {
+                offset: oldest.chunks[0].first,
+                remote_partition: 0,
+                reason,
+                retry_at: now + pause.clamp(Backoff::OUTAGE.max(), Backoff::BACKGROUND.max()),
+            };
+            let source = oldest.chunks[0].source;
+            let is_obsolete = self.batches.iter().any(|batch| batch.is_obsolete);
+            self.unbatch(effects);
+            self.drop_queued(source, effects);
+            if is_obsolete {
+                self.drop_queue(effects);
+            }
+            return effects.push(Effect::Stopped(source, stop));
+        }
+        effects.push(Effect::Mark("link.push-batch-split"));
+        if cause == Cause::Size {
+            effects.push(Effect::TooLarge(oldest.len()));
+        }
+        let front_count = match cause {
+            Cause::Record(Some(index)) if index < record_count => index.max(1),
+            _ => record_count / 2,
+        };
+        let mut rest = VecDeque::from(std::mem::take(&mut oldest.chunks));
+        let mut front = Batch::new(take_front(&mut rest, front_count, usize::MAX));
+        oldest.chunks = rest.into();
+        oldest.is_suspect = true;
+        front.is_suspect = true;
+        front.is_uncertain = oldest.is_uncertain;
+        self.batches.push_front(front);
+    }
+
+    /// Returns the records of all batches to the queue, where they have no sequence numbers.
+    fn unbatch(&mut self, effects: &mut Vec<Effect>) {
+        if self.is_uncertain() {
+            self.abandon_producer(effects);
+        }
+        let chunks = self.batches.drain(..).flat_map(|batch| batch.chunks);
+        chunks.rev().for_each(|chunk| self.queue.push_front(chunk));
+    }
+
+    fn abandon_producer(&mut self, effects: &mut Vec<Effect>) {
+        effects.extend(self.producer.take().map(Effect::Abandoned));
+        self.sequence = 0;
+        self.acknowledged_at = None;
+        self.out_of_sequence_since = None;
+    }
+
+    fn drop_queued(&mut self, source: SourceId, effects: &mut Vec<Effect>) {
+        let queue = std::mem::take(&mut self.queue).into_iter();
+        let (dropped, kept): (VecDeque<_>, _) = queue.partition(|chunk| chunk.source == source);
+        self.queue = kept;
+        effects.extend(dropped.into_iter().map(Effect::Dropped));
+    }
+}

@@ -1,0 +1,81 @@
+//! Decides when the next Produce request goes to one remote broker, and how large it is.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use super::destination::IN_FLIGHT_MAX;
+
+/// The bounds of a request before compression.
+const REQUEST_BYTES: RangeInclusive<usize> = 8 << 10..=4 << 20;
+/// Requests grow while their responses take less than this, and shrink if they take twice as long. So
+/// a slow or unreliable network completes requests, and a shutdown can wait for those in flight.
+const LATENCY_TARGET: Duration = Duration::from_millis(1_500);
+
+/// The requests on one connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pipeline {
+    /// The requests that are being encoded or await their responses.
+    request_count: usize,
+    /// Requests are encoded one at a time, which keeps their order.
+    is_encoding: bool,
+    pub(super) request_len_max: usize,
+}
+
+impl Default for Pipeline {
+    fn default() -> Self {
+        Self {
+            request_count: 0,
+            is_encoding: false,
+            request_len_max: *REQUEST_BYTES.start(),
+        }
+    }
+}
+
+impl Pipeline {
+    pub(super) fn is_idle(&self) -> bool {
+        self.request_count == 0
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        !self.is_encoding && self.request_count < IN_FLIGHT_MAX
+    }
+
+    pub(super) fn on_encoding(&mut self) {
+        self.is_encoding = true;
+        self.request_count += 1;
+    }
+
+    pub(super) fn on_sent(&mut self) {
+        self.is_encoding = false;
+    }
+
+    /// Records the end of a request that had `len` bytes before compression.
+    pub(super) fn on_completed(&mut self, len: usize, latency: Duration) {
+        self.request_count -= 1;
+        let next = if latency < LATENCY_TARGET {
+            self.request_len_max.max(2 * len)
+        } else if latency > 2 * LATENCY_TARGET {
+            self.request_len_max / 2
+        } else {
+            self.request_len_max
+        };
+        self.request_len_max = next.clamp(*REQUEST_BYTES.start(), *REQUEST_BYTES.end());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_grow_only_if_they_are_full_and_fast() {
+        let mut pipeline = Pipeline::default();
+        let requests = [(100, 0), (8 << 10, 0), (16 << 10, 0), (32 << 10, 2), (0, 4)];
+        let limits = requests.map(|(len, seconds)| {
+            pipeline.on_encoding();
+            pipeline.on_completed(len, Duration::from_secs(seconds));
+            pipeline.request_len_max >> 10
+        });
+        assert_eq!(limits, [8, 16, 32, 32, 16]);
+    }
+}

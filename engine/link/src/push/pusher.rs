@@ -1,0 +1,423 @@
+//! The task of a push link on one broker. It passes events to the sender, and starts what that asks for.
+
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use highwater_broker::access::Router;
+use highwater_protocol_admin::links::LinkProblem;
+use highwater_protocol_peer::PeerRejection;
+use highwater_runtime::interval;
+use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
+use highwater_types::{TopicIdPartition, strict_checks};
+
+use super::headers::Route;
+use super::leaders::{Leaders, Progress};
+use super::outcome::Failure;
+use super::sender::{ReadResult, Sender, Window};
+use super::session::{self, Session};
+use super::source::{ReadPlan, SkipError};
+use super::{Skip, read};
+use crate::context::{COMMIT_TIMEOUT, LinkContext};
+use crate::status::Task;
+
+/// After a crash, the records of about this time are repeated.
+const STORE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for acknowledgements. With the commit, it is within the link's time.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
+/// The concurrent reads. Each may return a batch that exceeds its reserved memory.
+const READS_MAX: usize = 8;
+/// The concurrent reads from the object store, which may be slow.
+const TIERED_READS_MAX: usize = 4;
+
+/// The state of the task.
+pub(super) struct Pusher {
+    context: Arc<LinkContext>,
+    router: Rc<Router>,
+    sender: Sender,
+    leaders: Leaders,
+    /// `None` once the link is removed.
+    session: Option<Session>,
+    /// The last known id of the other cluster.
+    remote_cluster_id: Option<String>,
+    jobs: FuturesUnordered<LocalBoxFuture<'static, Event>>,
+    read_count: usize,
+    tiered_read_count: usize,
+    /// The partitions that wait for a read from the object store to end. They are woken in turn.
+    deferred: BTreeSet<TopicIdPartition>,
+    /// The skips that wait for a retry of their record to end.
+    skips: Vec<Skip>,
+    /// The skips that wait until this `skipped_count` of their partition is stored.
+    unstored_skips: Vec<(Skip, u64)>,
+    is_storing: bool,
+    store_at: Duration,
+    /// When the partitions were last visited, and the metadata index at that time.
+    last_tick: Option<(Duration, u64)>,
+    /// What this link has added to the memory account.
+    counted_len: usize,
+}
+
+enum Event {
+    Read {
+        key: TopicIdPartition,
+        plan: ReadPlan,
+        is_tiered: bool,
+        result: Option<ReadResult>,
+    },
+    Stored(Progress),
+    Session(session::Event),
+}
+
+impl Pusher {
+    pub(super) fn new(context: &Arc<LinkContext>) -> Self {
+        Self {
+            context: Arc::clone(context),
+            router: Rc::new(Router::shared(Arc::clone(&context.broker))),
+            sender: Sender::default(),
+            leaders: Leaders::new(context),
+            session: None,
+            remote_cluster_id: None,
+            jobs: FuturesUnordered::new(),
+            read_count: 0,
+            tiered_read_count: 0,
+            deferred: BTreeSet::new(),
+            skips: Vec::new(),
+            unstored_skips: Vec::new(),
+            is_storing: false,
+            store_at: Duration::ZERO,
+            last_tick: None,
+            counted_len: 0,
+        }
+    }
+
+    /// Runs until the link stops, and then stores its progress.
+    pub(super) async fn run(mut self) {
+        let context = Arc::clone(&self.context);
+        let runtime = context.runtime();
+        let mut stopping = pin!(context.stopping().fuse());
+        let mut drain_deadline = None;
+        let mut events = Vec::new();
+        loop {
+            let now = runtime.mono();
+            self.follow_link(now, &mut events);
+            self.follow_leadership(now);
+            events.drain(..).for_each(|event| self.handle(event, now));
+            if context.is_stopping() {
+                let deadline = *drain_deadline.get_or_insert(now + DRAIN_TIMEOUT);
+                if !self.sender.drain(now) || now >= deadline || self.session.is_none() {
+                    break;
+                }
+            }
+            let wait = self.step(now).saturating_sub(now);
+            yield_now().await;
+            let mut changed = context.push.ready.notified();
+            let woken = poll_fn(|cx| {
+                while let Poll::Ready(Some(event)) = self.jobs.poll_next_unpin(cx) {
+                    events.push(event);
+                }
+                while let Some(event) = self.session.as_mut().and_then(|open| open.poll_event(cx)) {
+                    events.push(Event::Session(event));
+                }
+                let is_woken = !events.is_empty()
+                    || changed.poll_unpin(cx).is_ready()
+                    || stopping.poll_unpin(cx).is_ready();
+                if is_woken {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            });
+            timeout(runtime, wait, woken).await;
+        }
+        self.store_finally().await;
+    }
+
+    /// Replaces the session if the link has changed, and then discards the old one's `events`.
+    fn follow_link(&mut self, now: Duration, events: &mut Vec<Event>) {
+        let link = self.context.link();
+        if link.as_ref() == self.session.as_ref().map(|session| &session.link) {
+            return;
+        }
+        events.retain(|event| !matches!(event, Event::Session(_)));
+        let failure = Failure {
+            problem: LinkProblem::passing("reconnecting, because the link has changed"),
+            is_unreachable: false,
+        };
+        self.sender.disconnect(&failure, now);
+        if let Some(id) = link
+            .as_ref()
+            .and_then(|link| link.remote_cluster_id.as_ref())
+            && self.remote_cluster_id.replace(id.clone()).as_ref() != Some(id)
+        {
+            self.sender.forget_cluster(now);
+        }
+        self.session = link.map(|link| Session::new(&self.context, link));
+        self.last_tick = None;
+    }
+
+    /// Wakes the partitions that have changed, and visits all of them when that is due.
+    fn follow_leadership(&mut self, now: Duration) {
+        let metadata = self.context.broker.metadata();
+        let applied = metadata.applied();
+        let mut is_due = self.last_tick.is_none_or(|(at, index)| {
+            now >= at + interval::SLOW_TICK || index != applied && now >= at + interval::TICK
+        });
+        for key in self.context.push.ready.take() {
+            self.sender.wake(key);
+            is_due |= self.leaders.get(key).is_some_and(|leader| {
+                let leader_now = || metadata.state().partition_by_id(key)?.leader;
+                leader.has_lost_tail(&self.sender)
+                    || !leader.is_leading() && leader_now() != Some(metadata.broker())
+            });
+        }
+        if is_due {
+            self.last_tick = Some((now, applied));
+            self.leaders.reconcile(&mut self.sender, now);
+            self.report(now);
+        }
+    }
+
+    fn report(&mut self, now: Duration) {
+        let status = &self.context.status;
+        let mut partitions = self.leaders.tick(&mut self.sender, now);
+        if self.context.broker.lease_expired() {
+            partitions.clear();
+        }
+        status.set_partitions(partitions);
+        let Some(session) = &self.session else {
+            return;
+        };
+        let unreachable = self.sender.unreachable().map(|problem| &problem.message);
+        match session.failure().or(unreachable) {
+            Some(failure) => status.fail(Task::Records, failure),
+            None => status.succeed(Task::Records),
+        }
+        let renamed = session.renamed.iter().filter_map(|topic| {
+            let message = "mqtt.client-id and mqtt.user are sent as mqtt.origin-client-id and \
+                 mqtt.origin-user, because the link's user lacks ClusterAction in the other cluster";
+            let name = self.leaders.names.get(topic)?;
+            Some((name.clone(), LinkProblem::passing(message)))
+        });
+        status.set_topic_problems(renamed.collect());
+        if strict_checks::are_enabled() {
+            self.sender.check();
+        }
+    }
+
+    fn handle(&mut self, event: Event, now: Duration) {
+        match event {
+            Event::Read {
+                key,
+                plan,
+                is_tiered,
+                result,
+            } => {
+                if is_tiered {
+                    self.tiered_read_count -= 1;
+                    let next = self.deferred.range(key..).chain(&self.deferred).next();
+                    if let Some(next) = next.copied() {
+                        self.deferred.remove(&next);
+                        self.sender.wake(next);
+                    }
+                } else {
+                    self.read_count -= 1;
+                }
+                self.on_read(key, &plan, result, now);
+            }
+            Event::Stored(stored) => {
+                self.is_storing = false;
+                self.leaders.on_stored(stored);
+                let is_stored = |(skip, count): &mut (Skip, u64)| {
+                    self.leaders.has_stored_skips(skip.key, *count)
+                };
+                for (skip, _) in self.unstored_skips.extract_if(.., is_stored) {
+                    _ = skip.response.send(Ok(()));
+                }
+            }
+            Event::Session(event) => {
+                let session = self.session.as_mut().expect("it has sent the event");
+                session.handle(event, &mut self.sender, now);
+            }
+        }
+    }
+
+    fn on_read(
+        &mut self,
+        key: TopicIdPartition,
+        plan: &ReadPlan,
+        result: Option<ReadResult>,
+        now: Duration,
+    ) {
+        // After a leader change, the records may be from another log.
+        let is_leading = self.leaders.get(key).is_some_and(|led| led.is_leading());
+        let result = result.filter(|_| is_leading);
+        let looped_count = result.as_ref().map_or(0, |result| result.looped_count);
+        let timestamp = result.as_ref().and_then(|result| result.first_timestamp);
+        if self.sender.finish_read(key, plan, result, now) {
+            self.context.status.count_looped(looped_count);
+            if let Some(timestamp) = timestamp {
+                self.leaders.observe_timestamp(key, timestamp);
+            }
+        }
+    }
+
+    /// Starts what is possible now. Returns when to do so again, if no event comes first.
+    fn step(&mut self, now: Duration) -> Duration {
+        let mut wake_at = now + interval::TICK;
+        self.apply_skips();
+        if !self.context.broker.lease_expired() {
+            if let Some(session) = &mut self.session {
+                let at = session.start_calls(&mut self.sender, &self.leaders.names, now);
+                wake_at = at.map_or(wake_at, |at| at.min(wake_at));
+            }
+            if !self.context.is_stopping() {
+                self.start_reads(now);
+                self.store_if_due(now);
+            }
+        }
+        self.account();
+        wake_at
+    }
+
+    fn start_reads(&mut self, now: Duration) {
+        let Some(session) = &self.session else {
+            return;
+        };
+        let window = Window {
+            bytes_max: self.context.window_bytes(),
+            bytes_useful: session.bytes_useful(),
+        };
+        while self.read_count < READS_MAX
+            && let Some(key) = self.sender.next_ready(window)
+        {
+            let end = self.leaders.readable_end(key, &mut self.sender);
+            let cursor = self.sender.source_mut(key).cursor;
+            if cursor >= end {
+                continue;
+            }
+            let leader = self.leaders.get(key).expect("a source has a leader");
+            let is_tiered = cursor < leader.replica.offsets().start;
+            if is_tiered && self.tiered_read_count == TIERED_READS_MAX {
+                self.deferred.insert(key);
+                continue;
+            }
+            let Some(plan) = self.sender.begin_read(key, end, window, now) else {
+                continue;
+            };
+            self.tiered_read_count += usize::from(is_tiered);
+            self.read_count += usize::from(!is_tiered);
+            let topic = &self.leaders.names[&key.topic];
+            let route = Route {
+                cluster_id: self
+                    .context
+                    .broker
+                    .metadata()
+                    .state()
+                    .cluster_id()
+                    .to_string(),
+                topic: topic.clone(),
+                partition: key.partition,
+                remote_cluster_id: self.remote_cluster_id.clone().unwrap_or_default(),
+                remote_topic: session.remote_name(topic),
+                renames_publisher: session.renamed.contains(&key.topic),
+            };
+            let router = Rc::clone(&self.router);
+            self.jobs.push(Box::pin(async move {
+                Event::Read {
+                    result: read::read(&router, key, &plan, route).await,
+                    key,
+                    plan,
+                    is_tiered,
+                }
+            }));
+        }
+    }
+
+    fn apply_skips(&mut self) {
+        self.skips.append(&mut self.context.push.skips.lock());
+        self.skips.retain(|skip| !skip.response.is_canceled());
+        self.unstored_skips
+            .retain(|(skip, _)| !skip.response.is_canceled());
+        for skip in std::mem::take(&mut self.skips) {
+            let Skip { key, offset, .. } = skip;
+            match self.sender.skip(key, offset) {
+                Ok(()) => {
+                    self.context.runtime().mark("link.push-skipped");
+                    self.leaders.has_urgent_progress = true;
+                    let skipped_count = self.sender.source_mut(key).skipped_count;
+                    self.unstored_skips.push((skip, skipped_count));
+                }
+                Err(SkipError::InFlight) => self.skips.push(skip),
+                Err(SkipError::NotStopped) => {
+                    _ = skip.response.send(Err(PeerRejection::impossible(format!(
+                        "the partition has not stopped at offset {offset}. See `highwater link status`"
+                    ))));
+                }
+            }
+        }
+    }
+
+    fn store_if_due(&mut self, now: Duration) {
+        if self.is_storing || now < self.store_at && !self.leaders.has_urgent_progress {
+            return;
+        }
+        self.store_at = now + STORE_INTERVAL;
+        let mut progress = self.leaders.unstored(&mut self.sender, false);
+        if progress.is_empty() {
+            return;
+        }
+        self.is_storing = true;
+        let context = Arc::clone(&self.context);
+        self.jobs.push(Box::pin(async move {
+            let stored = context.store_progress(progress.clone()).await;
+            progress.retain(|(key, ..)| stored.contains(key));
+            Event::Stored(progress)
+        }));
+    }
+
+    /// Stores exactly what was acknowledged, so that a restart repeats nothing.
+    async fn store_finally(&mut self) {
+        self.session = None;
+        self.account();
+        let runtime = self.context.runtime();
+        let deadline = runtime.mono() + COMMIT_TIMEOUT;
+        while self.context.link().is_some() && runtime.mono() < deadline {
+            let progress = self.leaders.unstored(&mut self.sender, true);
+            let count = progress.len();
+            if count == 0 || self.context.store_progress(progress).await.len() == count {
+                return;
+            }
+            runtime.sleep(interval::RETRY).await;
+        }
+    }
+
+    /// Passes the sender's counts on to the status, the memory account and the simulator.
+    fn account(&mut self) {
+        let context = &self.context;
+        let acknowledged_count = std::mem::take(&mut self.sender.acknowledged_count);
+        context.status.count_copied(acknowledged_count, 0);
+        let held_len = self.sender.held_len();
+        context
+            .memory
+            .add(held_len.saturating_sub(self.counted_len));
+        context
+            .memory
+            .sub(self.counted_len.saturating_sub(held_len));
+        self.counted_len = held_len;
+        for mark in self.sender.marks.drain(..) {
+            context.runtime().mark(mark);
+        }
+    }
+}
+
+impl Drop for Pusher {
+    fn drop(&mut self) {
+        self.context.memory.sub(self.counted_len);
+    }
+}

@@ -1,0 +1,97 @@
+//! Reads committed records of a local partition, and divides them among the remote partitions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_broker::access::{Records, Router};
+use highwater_record::{NewRecord, partition_for_key};
+use highwater_types::TopicIdPartition;
+
+use super::chunk::ChunkBuilder;
+use super::headers::{HeaderWriter, Route};
+use super::sender::ReadResult;
+use super::source::ReadPlan;
+
+/// Of a larger stored batch, one read takes only this many bytes.
+const FRAMES_BYTES_MAX: usize = 4 << 20;
+/// Fewer bytes are converted in less time than a switch to another thread takes.
+const INLINE_BYTES_MAX: usize = 8 << 10;
+
+/// Executes `plan`. Returns `None` if the partition cannot be read now.
+pub(super) async fn read(
+    router: &Router,
+    key: TopicIdPartition,
+    plan: &ReadPlan,
+    route: Route,
+) -> Option<ReadResult> {
+    let records = router.read(key, plan.from, plan.bytes_max as u32, Duration::ZERO);
+    let records = copy_planned(&records.await.ok()?, plan);
+    if records.stored_len() <= INLINE_BYTES_MAX {
+        return Some(divide(&records, plan, &route));
+    }
+    let plan = plan.clone();
+    let runtime = router.broker().runtime();
+    Some(
+        runtime
+            .compute(move || divide(&records, &plan, &route))
+            .await,
+    )
+}
+
+/// Copies the planned part of `records`, which may be a view of a segment file.
+fn copy_planned(records: &Records, plan: &ReadPlan) -> Records {
+    let mut bytes = Vec::with_capacity(records.stored_len().min(FRAMES_BYTES_MAX));
+    let mut end = records.end().min(plan.end);
+    for (frame, stored) in records.frames_with_bytes() {
+        if frame.offset >= end || bytes.len() >= FRAMES_BYTES_MAX {
+            end = end.min(frame.offset);
+            break;
+        }
+        if frame.offset >= plan.from {
+            bytes.extend_from_slice(stored);
+        }
+    }
+    Records::from_frames(bytes.into(), plan.from..end)
+}
+
+fn divide(records: &Records, plan: &ReadPlan, route: &Route) -> ReadResult {
+    let mut result = ReadResult {
+        end: records.end(),
+        ..ReadResult::default()
+    };
+    let mut writer = HeaderWriter::new(route);
+    let mut builders = BTreeMap::<u32, ChunkBuilder>::new();
+    for frame in records.frames() {
+        let Some(headers) = writer.write(&frame) else {
+            result.looped_count += u64::from(frame.offset >= plan.read_end);
+            continue;
+        };
+        result.first_timestamp.get_or_insert(frame.timestamp);
+        let index = match (frame.key, plan.partition_count) {
+            (_, 0) => {
+                result.end = frame.offset;
+                result.needs_topic = true;
+                break;
+            }
+            (Some(key), count) => partition_for_key(key, count as usize),
+            (None, count) => route.partition % count,
+        };
+        if plan
+            .taken
+            .get(&index)
+            .is_none_or(|end| frame.offset >= *end)
+        {
+            let record = NewRecord {
+                timestamp: frame.timestamp,
+                key: frame.key,
+                value: frame.value,
+                headers,
+            };
+            let builder = builders.entry(index).or_default();
+            builder.push(frame.offset, &record);
+        }
+    }
+    let builders = builders.into_iter();
+    result.chunks = Vec::from_iter(builders.map(|(index, all)| (index, all.finish(plan.source))));
+    result
+}

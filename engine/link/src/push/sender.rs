@@ -1,0 +1,285 @@
+//! Decides what a push link reads and sends, without I/O.
+//!
+//! This file has the state and the local side, and `remote` the side of the other cluster.
+
+mod remote;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use highwater_protocol_admin::links::LinkProblem;
+use highwater_types::{Offset, ProducerIdAndEpoch, PushProgress, TopicId, TopicIdPartition};
+
+use super::chunk::{Chunk, SourceId};
+use super::destination::Destination;
+use super::source::{Awaited, ReadPlan, Reading, SkipError, Source};
+use super::target::Target;
+
+/// The bounds of one read, in stored bytes.
+const READ_BYTES: RangeInclusive<usize> = 8 << 10..=1 << 20;
+
+/// A partition of the remote topic to which a local topic is pushed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RemotePartition {
+    pub(super) topic: TopicId,
+    pub(super) index: u32,
+}
+
+/// The memory that records may take.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Window {
+    pub(super) bytes_max: usize,
+    /// Keeps the connections busy. More would only make other partitions wait longer.
+    pub(super) bytes_useful: usize,
+}
+
+/// The result of a [`ReadPlan`].
+#[derive(Debug, Default)]
+pub(super) struct ReadResult {
+    /// By remote partition.
+    pub(super) chunks: Vec<(u32, Chunk)>,
+    /// Where the next read starts.
+    pub(super) end: Offset,
+    /// Whether the record at `end` needs the remote topic, which is unknown.
+    pub(super) needs_topic: bool,
+    /// The records that were read for the first time, and have already been in the other cluster.
+    pub(super) looped_count: u64,
+    /// The timestamp of the first record to be sent.
+    pub(super) first_timestamp: Option<i64>,
+}
+
+/// The producer of one link on one broker.
+#[derive(Debug, Default)]
+pub(super) struct Sender {
+    sources: BTreeMap<TopicIdPartition, Source>,
+    targets: BTreeMap<TopicId, Target>,
+    destinations: BTreeMap<RemotePartition, Destination>,
+    /// The local partitions that may have something to read, in turn.
+    ready: VecDeque<TopicIdPartition>,
+    /// By leader: the remote partitions that may have something to send, in turn.
+    scheduled: BTreeMap<i32, VecDeque<RemotePartition>>,
+    retries: BTreeSet<(Duration, RemotePartition)>,
+    /// For the partitions that have none. No partition has abandoned it, so its sequence starts at 0.
+    producer: Option<ProducerIdAndEpoch>,
+    awaiting_producer: BTreeSet<RemotePartition>,
+    /// When the remote metadata should be fetched.
+    metadata_at: Option<Duration>,
+    /// The last id of a source or an attempt.
+    serial: u64,
+    /// The bytes of all chunks, and those reserved for reads.
+    held_len: usize,
+    /// The part of `held_len` that is held by blocked remote partitions.
+    blocked_len: usize,
+    /// The sources that hold any bytes.
+    holder_count: usize,
+    /// The records that were acknowledged since the caller has last reset this.
+    pub(super) acknowledged_count: u64,
+    /// Rare events for the simulator's coverage. The caller removes them.
+    pub(super) marks: Vec<&'static str>,
+}
+
+impl Sender {
+    pub(super) fn add_source(&mut self, key: TopicIdPartition, progress: &PushProgress) {
+        self.serial += 1;
+        let id = SourceId {
+            partition: key.partition,
+            serial: self.serial,
+        };
+        let old = self.sources.insert(key, Source::new(id, progress));
+        assert!(old.is_none(), "{key:?} is pushed twice");
+        self.wake(key);
+    }
+
+    pub(super) fn remove_source(&mut self, key: TopicIdPartition, now: Duration) {
+        let source = self.sources.remove(&key).expect("the source was added");
+        self.holder_count -= usize::from(source.held_len > 0);
+        for index in source.remote_partitions() {
+            let topic = key.topic;
+            self.update(
+                RemotePartition { topic, index },
+                now,
+                |destination, effects| {
+                    destination.remove_source(source.id, now, effects);
+                },
+            );
+        }
+        if self.sources.range(all_of(key.topic)).next().is_none() {
+            self.forget_topic(key.topic, now);
+        }
+    }
+
+    pub(super) fn source(&self, key: TopicIdPartition) -> Option<&Source> {
+        self.sources.get(&key)
+    }
+
+    /// For [`Source::pass_deleted`] and [`Source::progress`], on a source that was added.
+    pub(super) fn source_mut(&mut self, key: TopicIdPartition) -> &mut Source {
+        self.sources.get_mut(&key).expect("the source was added")
+    }
+
+    /// Queues `key` for [`Sender::next_ready`].
+    pub(super) fn wake(&mut self, key: TopicIdPartition) {
+        if let Some(source) = self.sources.get_mut(&key)
+            && !std::mem::replace(&mut source.is_ready, true)
+        {
+            self.ready.push_back(key);
+        }
+    }
+
+    /// The next partition for [`Sender::begin_read`], unless the window is full.
+    pub(super) fn next_ready(&mut self, window: Window) -> Option<TopicIdPartition> {
+        if self.held_len > 0 && self.held_len - self.blocked_len >= self.budget(window) {
+            return None;
+        }
+        loop {
+            let key = self.ready.pop_front()?;
+            if let Some(source) = self.sources.get_mut(&key) {
+                source.is_ready = false;
+                return Some(key);
+            }
+        }
+    }
+
+    /// Begins a read of `key` below `end`, if it has room and its records could be sent.
+    pub(super) fn begin_read(
+        &mut self,
+        key: TopicIdPartition,
+        end: Offset,
+        window: Window,
+        now: Duration,
+    ) -> Option<ReadPlan> {
+        // One share is left over, for a partition that gets records later.
+        let share = self.budget(window) / (self.holder_count + 1);
+        let topic = key.topic;
+        let partition_count = self.targets.get(&topic).map_or(0, Target::partition_count);
+        let source = self.sources.get_mut(&key)?;
+        let is_waiting = match source.awaits {
+            Some(Awaited::Topic) => partition_count == 0,
+            Some(Awaited::Partition(index)) => self
+                .destinations
+                .get(&RemotePartition { topic, index })
+                .is_some_and(|destination| destination.is_blocked),
+            None => false,
+        };
+        if is_waiting || source.reading != Reading::Idle || source.held_len > share {
+            return None;
+        }
+        let bytes_max = (share / 2).clamp(*READ_BYTES.start(), *READ_BYTES.end());
+        let plan = source.plan_read(end, bytes_max, partition_count, now)?;
+        source.reading = Reading::Started;
+        self.add_held(key, bytes_max);
+        Some(plan)
+    }
+
+    /// Ends the read of `plan`. Returns whether its `result` was used; without one, it has failed.
+    pub(super) fn finish_read(
+        &mut self,
+        key: TopicIdPartition,
+        plan: &ReadPlan,
+        result: Option<ReadResult>,
+        now: Duration,
+    ) -> bool {
+        let Some(source) = self.release_held(key.topic, plan.source, plan.bytes_max) else {
+            return false;
+        };
+        if std::mem::replace(&mut source.reading, Reading::Idle) == Reading::Outdated {
+            self.wake(key);
+            return false;
+        }
+        let Some(result) = result else {
+            return false;
+        };
+        source.move_cursor(result.end);
+        source.awaits = result.needs_topic.then_some(Awaited::Topic);
+        if result.needs_topic {
+            self.want_topic(key.topic, now);
+        }
+        for (index, chunk) in result.chunks {
+            self.enqueue(key, index, chunk, now);
+        }
+        if result.end > plan.from || result.needs_topic {
+            self.wake(key);
+        }
+        true
+    }
+
+    pub(super) fn skip(&mut self, key: TopicIdPartition, offset: Offset) -> Result<(), SkipError> {
+        let source = self.sources.get_mut(&key);
+        source.ok_or(SkipError::NotStopped)?.skip(offset)?;
+        self.wake(key);
+        Ok(())
+    }
+
+    /// Why the remote topic or one of its partitions does not take the records of `key`.
+    pub(super) fn problem(&self, key: TopicIdPartition) -> Option<&LinkProblem> {
+        let (source, topic) = (self.sources.get(&key)?, key.topic);
+        if source.awaits == Some(Awaited::Topic) {
+            return self.targets.get(&topic)?.problem.as_ref();
+        }
+        let problems = source.remote_partitions().filter_map(|index| {
+            let destination = self.destinations.get(&RemotePartition { topic, index })?;
+            Some(&destination.failure.as_ref()?.problem)
+        });
+        problems.max_by_key(|problem| problem.needs_operator)
+    }
+
+    /// The bytes of the records in memory, and those reserved for reads.
+    pub(super) fn held_len(&self) -> usize {
+        self.held_len
+    }
+
+    /// Asserts the invariants that span all partitions.
+    pub(super) fn check(&self) {
+        let holders = self.sources.values().filter(|source| source.held_len > 0);
+        assert_eq!(holders.clone().count(), self.holder_count);
+        assert!(holders.map(|source| source.held_len).sum::<usize>() <= self.held_len);
+        let blocked = self.destinations.values().map(Destination::blocked_len);
+        assert_eq!(blocked.sum::<usize>(), self.blocked_len);
+        assert!(self.blocked_len <= self.held_len);
+    }
+
+    /// The bytes for the partitions that make progress. They get half of what is left, so that there is
+    /// still room for others if all of them become blocked.
+    fn budget(&self, window: Window) -> usize {
+        let left = window.bytes_max.saturating_sub(self.blocked_len);
+        (left / 2).min(window.bytes_useful)
+    }
+
+    fn enqueue(&mut self, key: TopicIdPartition, index: u32, mut chunk: Chunk, now: Duration) {
+        let source = self.source_mut(key);
+        let stop = source.stop.as_ref();
+        chunk.is_suspect = stop.is_some_and(|stop| stop.offset == chunk.first);
+        source.hold(index, &chunk);
+        self.add_held(key, chunk.len());
+        let topic = key.topic;
+        let remote = RemotePartition { topic, index };
+        self.destinations.entry(remote).or_default();
+        self.update(remote, now, |destination, effects| {
+            destination.push(chunk, effects);
+        });
+    }
+
+    fn add_held(&mut self, key: TopicIdPartition, len: usize) {
+        let source = self.sources.get_mut(&key).expect("the source was added");
+        self.holder_count += usize::from(source.held_len == 0);
+        source.held_len += len;
+        self.held_len += len;
+    }
+
+    /// Releases `len` bytes of the source `id`, and returns it unless it was removed.
+    fn release_held(&mut self, topic: TopicId, id: SourceId, len: usize) -> Option<&mut Source> {
+        self.held_len -= len;
+        let key = TopicIdPartition::new(topic, id.partition);
+        let source = self.sources.get_mut(&key).filter(|found| found.id == id)?;
+        source.held_len -= len;
+        self.holder_count -= usize::from(source.held_len == 0);
+        Some(source)
+    }
+}
+
+fn all_of(topic: TopicId) -> RangeInclusive<TopicIdPartition> {
+    TopicIdPartition::new(topic, 0)..=TopicIdPartition::new(topic, u32::MAX)
+}

@@ -1,0 +1,391 @@
+//! The sender's side of the other cluster: topics, requests and their outcomes.
+
+use std::time::Duration;
+
+use highwater_protocol_admin::links::LinkProblem;
+use highwater_types::{ProducerIdAndEpoch, TopicId, TopicIdPartition};
+use uuid::Uuid;
+
+use super::{RemotePartition, Sender, all_of};
+use crate::push::chunk::Chunk;
+use crate::push::destination::{Attempt, Destination, Effect};
+use crate::push::outcome::{Failure, Outcome};
+use crate::push::source::{Awaited, Stop};
+use crate::push::target::{NO_LEADER, Target};
+
+/// Topics.
+impl Sender {
+    /// The local topics whose remote topics are needed.
+    pub(in crate::push) fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.targets.keys().copied()
+    }
+
+    /// When the metadata of [`Sender::topics`] should be fetched.
+    pub(in crate::push) fn metadata_at(&self) -> Option<Duration> {
+        self.metadata_at
+    }
+
+    pub(in crate::push) fn request_metadata(&mut self, at: Duration) {
+        self.metadata_at = Some(self.metadata_at.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    /// Records that the metadata is being fetched. The caller retries until that succeeds.
+    pub(in crate::push) fn begin_metadata(&mut self) {
+        self.metadata_at = None;
+    }
+
+    /// Records the id of the remote topic of `topic`, and the leader of each of its partitions.
+    pub(in crate::push) fn set_topic(
+        &mut self,
+        topic: TopicId,
+        id: Uuid,
+        leaders: Vec<i32>,
+        now: Duration,
+    ) {
+        let Some(target) = self.targets.get(&topic) else {
+            return;
+        };
+        if target.is_replaced_by(id, leaders.len()) {
+            self.marks.push("link.push-topic-recreated");
+            self.forget_topic(topic, now);
+        }
+        let remotes = self.remote_partitions(topic);
+        let target = self.targets.entry(topic).or_default();
+        let before = Vec::from_iter(remotes.iter().map(|remote| target.leader(remote.index)));
+        let was_unknown = target.partition_count() == 0;
+        target.update(id, leaders);
+        for (remote, before) in remotes.into_iter().zip(before) {
+            if self.leader(remote) != before {
+                self.update(remote, now, |destination, _| destination.retry_at = now);
+            }
+        }
+        if was_unknown {
+            let keys = Vec::from_iter(self.sources.range(all_of(topic)).map(|(key, _)| *key));
+            keys.into_iter().for_each(|key| self.wake(key));
+        }
+    }
+
+    /// Records that the remote topic of `topic` cannot be used. Returns whether records wait for it,
+    /// and a backoff has passed since this last returned true.
+    pub(in crate::push) fn fail_topic(
+        &mut self,
+        topic: TopicId,
+        problem: LinkProblem,
+        now: Duration,
+    ) -> bool {
+        let Some(target) = self.targets.get_mut(&topic) else {
+            return false;
+        };
+        let is_due = target.fail(problem, now);
+        if target.is_wanted {
+            self.want_topic(topic, now);
+        }
+        is_due
+    }
+
+    /// Forgets the producer and all topics, because the link now leads to another cluster.
+    pub(in crate::push) fn forget_cluster(&mut self, now: Duration) {
+        for topic in Vec::from_iter(self.topics()) {
+            self.forget_topic(topic, now);
+        }
+        self.producer = None;
+    }
+
+    pub(super) fn want_topic(&mut self, topic: TopicId, now: Duration) {
+        let target = self.targets.entry(topic).or_default();
+        target.is_wanted = true;
+        let at = target.retry_at.max(now);
+        self.request_metadata(at);
+    }
+
+    /// Drops all that is held for the remote topic of `topic`. Its sources look it up again.
+    pub(super) fn forget_topic(&mut self, topic: TopicId, now: Duration) {
+        for remote in self.remote_partitions(topic) {
+            self.update(remote, now, Destination::clear);
+            self.destinations.remove(&remote);
+        }
+        self.targets.remove(&topic);
+        for key in Vec::from_iter(self.sources.range(all_of(topic)).map(|(key, _)| *key)) {
+            let source = self.source_mut(key);
+            source.awaits = None;
+            source.move_cursor(source.cursor);
+            self.wake(key);
+        }
+    }
+
+    fn remote_partitions(&self, topic: TopicId) -> Vec<RemotePartition> {
+        let [first, last] = [0, u32::MAX].map(|index| RemotePartition { topic, index });
+        let of_topic = self.destinations.range(first..=last);
+        of_topic.map(|(remote, _)| *remote).collect()
+    }
+
+    fn leader(&self, remote: RemotePartition) -> i32 {
+        let target = self.targets.get(&remote.topic);
+        target.map_or(NO_LEADER, |target| target.leader(remote.index))
+    }
+}
+
+/// Requests.
+impl Sender {
+    /// Whether a partition waits for [`Sender::set_producer`].
+    pub(in crate::push) fn needs_producer(&self) -> bool {
+        !self.awaiting_producer.is_empty()
+    }
+
+    /// Sets a producer that has never been used.
+    pub(in crate::push) fn set_producer(&mut self, producer: ProducerIdAndEpoch, now: Duration) {
+        self.producer = Some(producer);
+        for remote in std::mem::take(&mut self.awaiting_producer) {
+            self.schedule(remote, now);
+        }
+    }
+
+    /// When the next backoff ends.
+    pub(in crate::push) fn next_retry(&self) -> Option<Duration> {
+        self.retries.first().map(|(at, _)| *at)
+    }
+
+    /// Ends the backoffs that have passed, and returns the brokers for which there may be a request.
+    pub(in crate::push) fn poll(&mut self, now: Duration) -> Vec<i32> {
+        while self.next_retry().is_some_and(|at| at <= now)
+            && let Some((_, remote)) = self.retries.pop_first()
+        {
+            self.update(remote, now, |destination, _| {
+                if destination.is_blocked
+                    && destination.waiting.is_empty()
+                    && !destination.has_records()
+                {
+                    destination.recover();
+                }
+            });
+        }
+        self.fail_scheduled(NO_LEADER, now, |target| {
+            let problem = target.and_then(|target| target.problem.clone());
+            let no_leader = || LinkProblem::passing("a remote partition has no leader");
+            Failure {
+                problem: problem.unwrap_or_else(no_leader),
+                is_unreachable: false,
+            }
+        });
+        self.scheduled.keys().copied().collect()
+    }
+
+    /// The batches of the next request to `broker`, which is connected: one or none for each
+    /// partition, and about `len_max` bytes before compression.
+    pub(in crate::push) fn next_request(
+        &mut self,
+        broker: i32,
+        mut len_max: usize,
+        now: Duration,
+    ) -> Vec<(RemotePartition, Attempt)> {
+        let mut request = Vec::new();
+        while len_max > 0
+            && let Some(remote) = self.next_scheduled(broker, now)
+        {
+            let destination = self.destinations.get_mut(&remote).expect("it is scheduled");
+            if destination.producer.is_none() && destination.has_records() {
+                destination.producer = self.producer;
+                if self.producer.is_none() {
+                    self.awaiting_producer.insert(remote);
+                    continue;
+                }
+            }
+            self.serial += 1;
+            let id = self.serial;
+            let batch_len_max = len_max.min(self.targets[&remote.topic].batch_len_max);
+            let next = self.change(remote, now, |destination, _| {
+                destination.next_attempt(id, batch_len_max, now)
+            });
+            if let Some(attempt) = next.flatten() {
+                len_max = len_max.saturating_sub(attempt.chunks.iter().map(Chunk::len).sum());
+                request.push((remote, attempt));
+            }
+        }
+        for (remote, _) in &request {
+            self.schedule(*remote, now);
+        }
+        request
+    }
+
+    /// Records the outcome of the attempt `id`.
+    pub(in crate::push) fn complete(
+        &mut self,
+        remote: RemotePartition,
+        id: u64,
+        outcome: Outcome,
+        now: Duration,
+    ) {
+        self.update(remote, now, |destination, effects| {
+            destination.complete(id, outcome, now, effects);
+        });
+    }
+
+    /// Records that no connection to `broker` could be opened.
+    pub(in crate::push) fn fail_broker(&mut self, broker: i32, failure: &Failure, now: Duration) {
+        self.fail_scheduled(broker, now, |_| failure.clone());
+    }
+
+    /// Records that all connections were closed. Every partition is retried at once.
+    pub(in crate::push) fn disconnect(&mut self, failure: &Failure, now: Duration) {
+        for remote in Vec::from_iter(self.destinations.keys().copied()) {
+            self.update(remote, now, |destination, effects| {
+                for id in Vec::from_iter(destination.in_flight()) {
+                    destination.complete(id, Outcome::Unknown(failure.clone()), now, effects);
+                }
+                destination.retry_at = now;
+            });
+        }
+        for target in self.targets.values_mut() {
+            target.retry_at = now;
+        }
+    }
+
+    /// Drops the records that are in no batch, before a shutdown. Returns whether any batch remains.
+    pub(in crate::push) fn drain(&mut self, now: Duration) -> bool {
+        for remote in Vec::from_iter(self.destinations.keys().copied()) {
+            self.update(remote, now, Destination::drop_queue);
+        }
+        self.destinations.values().any(Destination::has_records)
+    }
+
+    /// Why a broker for which there are records does not respond.
+    pub(in crate::push) fn unreachable(&self) -> Option<&LinkProblem> {
+        let destinations = self.destinations.values();
+        let mut failures = destinations.filter_map(|destination| destination.failure.as_ref());
+        Some(&failures.find(|failure| failure.is_unreachable)?.problem)
+    }
+
+    fn fail_scheduled(
+        &mut self,
+        broker: i32,
+        now: Duration,
+        failure: impl Fn(Option<&Target>) -> Failure,
+    ) {
+        while let Some(remote) = self.next_scheduled(broker, now) {
+            // Otherwise the outcome from its earlier leader schedules it again.
+            if self.destinations[&remote].in_flight().next().is_none() {
+                let failure = failure(self.targets.get(&remote.topic));
+                self.update(remote, now, |destination, effects| {
+                    destination.fail(failure, now, effects);
+                });
+            }
+        }
+    }
+
+    fn next_scheduled(&mut self, broker: i32, now: Duration) -> Option<RemotePartition> {
+        loop {
+            let queue = self.scheduled.get_mut(&broker)?;
+            let remote = queue.pop_front().expect("an empty queue is removed");
+            if queue.is_empty() {
+                self.scheduled.remove(&broker);
+            }
+            if let Some(destination) = self.destinations.get_mut(&remote)
+                && destination.scheduled_for == Some(broker)
+            {
+                destination.scheduled_for = None;
+                if destination.has_work(now) {
+                    return Some(remote);
+                }
+            }
+        }
+    }
+
+    fn schedule(&mut self, remote: RemotePartition, now: Duration) {
+        let leader = self.leader(remote);
+        if let Some(destination) = self.destinations.get_mut(&remote)
+            && destination.has_work(now)
+            && destination.scheduled_for.replace(leader) != Some(leader)
+        {
+            self.scheduled.entry(leader).or_default().push_back(remote);
+        }
+    }
+
+    /// [`Sender::change`], after which the partition is scheduled if it has work.
+    pub(super) fn update(
+        &mut self,
+        remote: RemotePartition,
+        now: Duration,
+        change: impl FnOnce(&mut Destination, &mut Vec<Effect>),
+    ) {
+        self.change(remote, now, change);
+        self.schedule(remote, now);
+    }
+
+    /// Runs `change` on the partition if it is known, and applies the effects.
+    fn change<T>(
+        &mut self,
+        remote: RemotePartition,
+        now: Duration,
+        change: impl FnOnce(&mut Destination, &mut Vec<Effect>) -> T,
+    ) -> Option<T> {
+        let destination = self.destinations.get_mut(&remote)?;
+        let mut effects = Vec::new();
+        self.blocked_len -= destination.blocked_len();
+        let result = change(destination, &mut effects);
+        destination.check();
+        self.blocked_len += destination.blocked_len();
+        if !destination.is_blocked {
+            for partition in std::mem::take(&mut destination.waiting) {
+                self.wake(TopicIdPartition::new(remote.topic, partition));
+            }
+        }
+        for effect in effects {
+            self.apply(remote, effect, now);
+        }
+        Some(result)
+    }
+
+    fn apply(&mut self, remote: RemotePartition, effect: Effect, now: Duration) {
+        let RemotePartition { topic, index } = remote;
+        match effect {
+            Effect::Acknowledged(chunk) => {
+                self.acknowledged_count += chunk.record_count as u64;
+                if let Some(source) = self.release_held(topic, chunk.source, chunk.len()) {
+                    source.acknowledge(index, &chunk);
+                    self.wake(TopicIdPartition::new(topic, chunk.source.partition));
+                }
+            }
+            Effect::Dropped(chunk) => self.on_dropped(remote, &chunk),
+            Effect::Stopped(id, stop) => {
+                self.marks.push("link.push-record-rejected");
+                let key = TopicIdPartition::new(topic, id.partition);
+                if let Some(source) = self.sources.get_mut(&key).filter(|found| found.id == id) {
+                    source.stop_at(Stop {
+                        remote_partition: index,
+                        ..stop
+                    });
+                }
+            }
+            Effect::TooLarge(len) => {
+                let target = self.targets.entry(topic).or_default();
+                target.batch_len_max = target.batch_len_max.min(len / 2);
+            }
+            Effect::Abandoned(producer) => {
+                self.marks.push("link.push-producer-abandoned");
+                self.producer.take_if(|current| *current == producer);
+            }
+            Effect::Failed => {
+                let retry_at = self.destinations[&remote].retry_at;
+                self.retries.insert((retry_at, remote));
+                self.want_topic(topic, now);
+            }
+            Effect::Mark(event) => self.marks.push(event),
+        }
+    }
+
+    fn on_dropped(&mut self, remote: RemotePartition, chunk: &Chunk) {
+        let is_blocked = self.destinations[&remote].is_blocked;
+        let Some(source) = self.release_held(remote.topic, chunk.source, chunk.len()) else {
+            return;
+        };
+        source.rewind(remote.index, chunk);
+        let partition = chunk.source.partition;
+        if is_blocked {
+            source.awaits = Some(Awaited::Partition(remote.index));
+            let destination = self.destinations.entry(remote).or_default();
+            destination.waiting.insert(partition);
+        } else {
+            self.wake(TopicIdPartition::new(remote.topic, partition));
+        }
+    }
+}

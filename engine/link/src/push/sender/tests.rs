@@ -1,0 +1,105 @@
+//! Runs the sender against a model of a Kafka topic, with and without faults.
+
+mod model;
+
+use highwater_types::Offset;
+
+use self::model::{Faults, Model, PARTITION_COUNT, RECORD_COUNT, key};
+use crate::push::source::SkipError;
+
+const SEEDS: std::ops::Range<u64> = 0..60;
+
+/// Runs a model with `faults` until all is pushed, and skips the rejected records.
+fn pushed(seed: u64, faults: Faults) -> Model {
+    let mut model = Model::new(seed, faults);
+    model.run(1_500);
+    model.end_faults();
+    model.run_to_end();
+    model.assert_complete_and_ordered();
+    model
+}
+
+#[test]
+fn lost_and_late_messages_repeat_no_record() {
+    for seed in SEEDS {
+        let faults = Faults {
+            loses_messages: true,
+            ..Faults::default()
+        };
+        assert_eq!(pushed(seed, faults).repeat_count(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn rejections_restarts_and_added_partitions_repeat_no_record_either() {
+    for seed in SEEDS {
+        let faults = Faults {
+            loses_messages: true,
+            rejects_records: true,
+            restarts_cleanly: true,
+            adds_partitions: true,
+            ..Faults::default()
+        };
+        assert_eq!(pushed(seed, faults).repeat_count(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn forgotten_producers_and_leader_changes_lose_no_record() {
+    let faults = Faults {
+        loses_messages: true,
+        rejects_records: true,
+        forgets_producers: true,
+        changes_leaders: true,
+        ..Faults::default()
+    };
+    let repeat_count: usize = SEEDS.map(|seed| pushed(seed, faults).repeat_count()).sum();
+    assert!(repeat_count > 0, "the faults have had no effect");
+}
+
+#[test]
+fn a_rejected_record_stops_only_its_partition_until_the_topic_accepts_it() {
+    let mut model = Model::new(1, Faults::default());
+    model.rejected.insert((1, Offset(20)));
+    model.run(3_000);
+    let end = Offset(RECORD_COUNT);
+    assert_eq!(model.positions(), [end, Offset(20), end]);
+    let skipped = model.sender.skip(key(1), Offset(21));
+    assert_eq!(skipped, Err(SkipError::NotStopped));
+
+    model.rejected.clear();
+    model.run_to_end();
+    model.assert_complete_and_ordered();
+    assert_eq!(model.repeat_count(), 0);
+}
+
+#[test]
+fn a_partition_that_accepts_nothing_holds_no_memory() {
+    let mut model = Model::new(1, Faults::default());
+    model.is_read_only = true;
+    model.run(500);
+    model.run_until(|model| model.sender.held_len() == 0);
+    assert_eq!(model.positions(), [Offset::ZERO; PARTITION_COUNT]);
+    assert!(model.sender.problem(key(0)).is_some());
+}
+
+#[test]
+fn up_to_five_batches_are_in_flight_and_their_sequence_numbers_wrap() {
+    let mut model = Model::new(1, Faults::default());
+    model.first_sequence = i32::MAX - 10;
+    model.run_to_end();
+    model.assert_complete_and_ordered();
+    assert_eq!((model.in_flight_max, model.producer_count), (5, 1));
+}
+
+#[test]
+fn deleted_records_are_counted_once_the_records_in_memory_are_acknowledged() {
+    let mut model = Model::new(1, Faults::default());
+    model.run_until(|model| model.sender.sources[&key(0)].cursor > Offset::ZERO);
+    let end = Offset(RECORD_COUNT);
+    assert!(!model.sender.source_mut(key(0)).pass_deleted(end.plus(7)));
+    model.run_to_end();
+    let source = model.sender.source_mut(key(0));
+    assert!(source.pass_deleted(end.plus(7)));
+    assert_eq!((source.position, source.missed_count), (end.plus(7), 7));
+}

@@ -1,0 +1,317 @@
+//! Which records of one local partition are acknowledged, in memory, or still to be read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_types::{Offset, PushProgress, plant};
+
+use super::chunk::{Chunk, SourceId};
+
+/// One local partition that this broker pushes.
+///
+/// ```text
+///          position                cursor                     read_end
+///  ...done... | acknowledged or in memory | dropped, or acknowledged | never read
+/// ```
+/// The cursor moves back when records are dropped from memory. The next read then omits those that
+/// `ranges` shows to be in memory or acknowledged.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) id: SourceId,
+    /// As of the last [`Source::advance`]: every record below it is acknowledged or counted.
+    pub(super) position: Offset,
+    /// Where the next read starts.
+    pub(super) cursor: Offset,
+    pub(super) read_end: Offset,
+    /// By remote partition. One without an entry has nothing above `position`.
+    ranges: BTreeMap<u32, SentRange>,
+    /// The remote partition count to which `ranges` and `stop` refer.
+    partition_count: u32,
+    pub(super) stop: Option<Stop>,
+    pub(super) missed_count: u64,
+    pub(super) skipped_count: u64,
+    /// The bytes of its chunks, and those reserved for its read.
+    pub(super) held_len: usize,
+    pub(super) reading: Reading,
+    pub(super) awaits: Option<Awaited>,
+    /// Whether it is in the queue of partitions to be read.
+    pub(super) is_ready: bool,
+}
+
+/// The records for one remote partition: those below `acknowledged` are acknowledged, and those from
+/// there to `end` are in memory.
+#[derive(Clone, Copy, Debug, Default)]
+struct SentRange {
+    acknowledged: Offset,
+    end: Offset,
+    held_count: usize,
+}
+
+/// The lowest record that the other cluster rejects.
+#[derive(Clone, Debug)]
+pub(super) struct Stop {
+    pub(super) offset: Offset,
+    pub(super) remote_partition: u32,
+    /// The other cluster's error.
+    pub(super) reason: String,
+    pub(super) retry_at: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reading {
+    Idle,
+    Started,
+    /// The state has changed since the read began, so its result is discarded.
+    Outdated,
+}
+
+/// What the next record needs in the other cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Awaited {
+    Topic,
+    Partition(u32),
+}
+
+/// What to read, and how to partition it.
+#[derive(Clone, Debug)]
+pub(super) struct ReadPlan {
+    pub(super) source: SourceId,
+    pub(super) from: Offset,
+    pub(super) end: Offset,
+    pub(super) bytes_max: usize,
+    /// 0 while the remote topic is unknown. The read then ends before the first record to be sent.
+    pub(super) partition_count: u32,
+    /// By remote partition: the records below this offset are omitted.
+    pub(super) taken: BTreeMap<u32, Offset>,
+    /// The records below it were read before.
+    pub(super) read_end: Offset,
+}
+
+/// Why a record was not skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SkipError {
+    NotStopped,
+    /// The record is being retried. Try again once that has ended.
+    InFlight,
+}
+
+impl Source {
+    pub(super) fn new(id: SourceId, progress: &PushProgress) -> Self {
+        let position = progress.position;
+        let ranges = progress.acknowledged.iter().map(|(partition, end)| {
+            let range = SentRange {
+                acknowledged: *end,
+                end: *end,
+                held_count: 0,
+            };
+            (*partition, range)
+        });
+        Self {
+            id,
+            position,
+            cursor: position,
+            read_end: progress_end(progress),
+            ranges: ranges.collect(),
+            partition_count: progress.remote_partition_count,
+            stop: None,
+            missed_count: progress.missed_count,
+            skipped_count: progress.skipped_count,
+            held_len: 0,
+            reading: Reading::Idle,
+            awaits: None,
+            is_ready: false,
+        }
+    }
+
+    /// Updates `position`. Takes time in proportion to the remote partitions.
+    pub(super) fn advance(&mut self) {
+        let held = self.ranges.values().filter(|range| range.held_count > 0);
+        let position = held.fold(self.cursor, |lowest, range| lowest.min(range.acknowledged));
+        assert!(
+            position >= self.position,
+            "the position moves back from {} to {position}",
+            self.position
+        );
+        self.position = position;
+        self.ranges.retain(|_, range| range.end > position);
+        self.stop.take_if(|stop| stop.offset < position);
+        self.check();
+    }
+
+    /// Continues at the log start offset `start` if unread records were deleted, and returns whether it
+    /// did. It first waits for the records in memory, so that the count is stored with its position.
+    pub(super) fn pass_deleted(&mut self, start: Offset) -> bool {
+        self.advance();
+        if self.cursor >= start || self.position < self.cursor {
+            return false;
+        }
+        self.missed_count += start.since(self.cursor);
+        self.move_cursor(start);
+        self.advance();
+        true
+    }
+
+    /// Plans a read below `end` for a remote topic with `partition_count` partitions.
+    pub(super) fn plan_read(
+        &mut self,
+        mut end: Offset,
+        bytes_max: usize,
+        partition_count: u32,
+        now: Duration,
+    ) -> Option<ReadPlan> {
+        self.advance();
+        if (1..self.partition_count).contains(&partition_count) {
+            // The topic was created again, so what the earlier one has acknowledged is gone anyway.
+            assert_eq!(self.position, self.cursor, "chunks outlive their topic");
+            self.ranges.clear();
+            self.stop = None;
+        }
+        if partition_count != self.partition_count && partition_count > 0 {
+            if self.ranges.is_empty() && self.stop.is_none() {
+                self.partition_count = partition_count;
+            } else {
+                // A key may move to an added partition only after its earlier records are acknowledged.
+                end = end.min(self.read_end);
+            }
+        }
+        if let Some(stop) = &self.stop {
+            end = end.min(stop.offset.plus(u64::from(now >= stop.retry_at)));
+        }
+        let taken = self.ranges.iter().map(|(index, range)| (*index, range.end));
+        (self.cursor < end).then(|| ReadPlan {
+            source: self.id,
+            from: self.cursor,
+            end,
+            bytes_max,
+            partition_count: partition_count.min(self.partition_count),
+            taken: taken.collect(),
+            read_end: self.read_end,
+        })
+    }
+
+    /// Sets where the next read starts, and discards the read in progress.
+    pub(super) fn move_cursor(&mut self, to: Offset) {
+        self.cursor = to;
+        self.read_end = self.read_end.max(to);
+        if self.reading == Reading::Started {
+            self.reading = Reading::Outdated;
+        }
+    }
+
+    /// Records that `chunk` is queued for `remote_partition`.
+    pub(super) fn hold(&mut self, remote_partition: u32, chunk: &Chunk) {
+        let range = self.ranges.entry(remote_partition).or_default();
+        assert!(range.end <= chunk.first, "{} is sent twice", chunk.first);
+        if range.held_count == 0 {
+            range.acknowledged = chunk.first;
+        }
+        range.end = chunk.end;
+        range.held_count += chunk.record_count;
+    }
+
+    /// Records the acknowledgement of the oldest chunk for `remote_partition`.
+    pub(super) fn acknowledge(&mut self, remote_partition: u32, chunk: &Chunk) {
+        self.release(remote_partition, chunk, |range| {
+            assert!(
+                range.acknowledged <= chunk.first,
+                "acknowledged out of order"
+            );
+            range.acknowledged = chunk.end;
+        });
+        self.stop
+            .take_if(|stop| stop.remote_partition == remote_partition && stop.offset < chunk.end);
+    }
+
+    /// Records that `chunk` was dropped from memory, as are all later ones for `remote_partition`.
+    pub(super) fn rewind(&mut self, remote_partition: u32, chunk: &Chunk) {
+        self.release(remote_partition, chunk, |range| {
+            range.end = range.end.min(chunk.first);
+        });
+        self.move_cursor(self.cursor.min(chunk.first));
+    }
+
+    /// Stops at a rejected record, unless it has stopped at an earlier one.
+    pub(super) fn stop_at(&mut self, new: Stop) {
+        if self
+            .stop
+            .as_ref()
+            .is_none_or(|old| new.offset <= old.offset)
+        {
+            self.stop = Some(new);
+        }
+    }
+
+    /// Treats the rejected record at `offset` as acknowledged.
+    pub(super) fn skip(&mut self, offset: Offset) -> Result<(), SkipError> {
+        let stop = self.stop.as_ref().filter(|stop| stop.offset == offset);
+        let remote_partition = stop.ok_or(SkipError::NotStopped)?.remote_partition;
+        let range = self.ranges.entry(remote_partition).or_default();
+        if range.held_count > 0 {
+            return Err(SkipError::InFlight);
+        }
+        // A record is only rejected after all earlier ones for its remote partition were acknowledged.
+        range.acknowledged = offset.plus(1);
+        range.end = offset.plus(1);
+        self.stop = None;
+        self.skipped_count += 1;
+        self.move_cursor(self.cursor.plus(u64::from(self.cursor == offset)));
+        Ok(())
+    }
+
+    /// The remote partitions for which it waits.
+    pub(super) fn remote_partitions(&self) -> impl Iterator<Item = u32> {
+        let awaited = match self.awaits {
+            Some(Awaited::Partition(index)) => Some(index),
+            _ => None,
+        };
+        let held = self.ranges.iter().filter(|(_, range)| range.held_count > 0);
+        awaited.into_iter().chain(held.map(|(index, _)| *index))
+    }
+
+    /// What to store, without `last_epoch`. While records flow, what is acknowledged above the position
+    /// is large and soon outdated, so it is included only if `is_final`.
+    pub(super) fn progress(&mut self, is_final: bool) -> PushProgress {
+        self.advance();
+        let position = self.position;
+        plant!("link-position-before-ack" => let position = self.cursor);
+        let is_interrupted = self.cursor < self.read_end || self.stop.is_some();
+        let acknowledged = self
+            .ranges
+            .iter()
+            .map(|(index, range)| (*index, range.acknowledged))
+            .filter(|(_, end)| *end > position && (is_final || is_interrupted));
+        PushProgress {
+            position,
+            last_epoch: None,
+            acknowledged: acknowledged.collect(),
+            remote_partition_count: self.partition_count,
+            missed_count: self.missed_count,
+            skipped_count: self.skipped_count,
+        }
+    }
+
+    fn release(&mut self, remote_partition: u32, chunk: &Chunk, change: impl Fn(&mut SentRange)) {
+        let range = self.ranges.get_mut(&remote_partition);
+        let range = range.expect("a chunk in memory has a range");
+        change(range);
+        range.held_count -= chunk.record_count;
+        if range.held_count == 0 {
+            range.acknowledged = range.end;
+        }
+    }
+
+    fn check(&self) {
+        assert!(self.cursor <= self.read_end, "{self:?}");
+        for (index, range) in &self.ranges {
+            assert!(*index < self.partition_count, "{self:?}");
+            assert!(range.end <= self.read_end, "{self:?}");
+            assert_eq!(range.held_count > 0, range.acknowledged < range.end);
+        }
+    }
+}
+
+/// The offset after the last record that `progress` says anything about.
+pub(super) fn progress_end(progress: &PushProgress) -> Offset {
+    let ends = progress.acknowledged.values().copied();
+    ends.fold(progress.position, Offset::max)
+}
