@@ -17,7 +17,7 @@ use highwater_runtime::ListenerBackend;
 use highwater_server::{Server, unless_rejected};
 use highwater_types::BrokerId;
 
-use crate::bridge_dialer::HostDialer;
+use crate::dialer::HostDialer;
 use crate::http::Http;
 use crate::listeners::{ListenerPlan, Socket};
 use crate::members::Members;
@@ -114,7 +114,9 @@ impl Instance {
         let (server, report) = started.map_err(|error| start_error::startup_failed(&error, dir))?;
         retention_settings::store(runtime, &plan.settings).await;
         let files_dir = server.broker().settings().mqtt_bridge_files_dir.clone();
-        server.set_bridge_dialer(Arc::new(HostDialer { files_dir }));
+        let dialer = Arc::new(HostDialer { files_dir });
+        server.set_bridge_dialer(dialer.clone());
+        server.links().set_dialer(dialer);
         server.set_host_names(plan.listeners.host_names.clone());
         server.set_tls_probe(plan.listeners.certificates.probe());
         for OfflinePartition { name, reason } in &report.offline {

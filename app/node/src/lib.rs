@@ -12,10 +12,10 @@
 
 #![forbid(unsafe_code)]
 
-mod bridge_dialer;
 mod certificates;
 mod config;
 mod data_dir;
+mod dialer;
 mod error;
 mod host;
 mod http;

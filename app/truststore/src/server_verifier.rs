@@ -15,6 +15,7 @@ use crate::{Purpose, Truststore};
 struct ServerVerifier {
     truststore: Arc<Truststore>,
     algorithms: WebPkiSupportedAlgorithms,
+    verifies_host_name: bool,
 }
 
 impl Truststore {
@@ -28,9 +29,24 @@ impl Truststore {
         self: Arc<Self>,
         provider: Arc<CryptoProvider>,
     ) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+        self.client_config_with(provider, true)
+    }
+
+    /// Like [`Truststore::client_config`]. Without `verifies_host_name`, every trusted server can pose
+    /// as any other, so the truststore must not be the system's.
+    ///
+    /// # Panics
+    /// If `provider` has no cipher suite for these versions.
+    #[must_use]
+    pub fn client_config_with(
+        self: Arc<Self>,
+        provider: Arc<CryptoProvider>,
+        verifies_host_name: bool,
+    ) -> ConfigBuilder<ClientConfig, WantsClientCert> {
         let verifier = ServerVerifier {
             truststore: self,
             algorithms: provider.signature_verification_algorithms,
+            verifies_host_name,
         };
         ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -50,7 +66,9 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         (self.truststore).verify((own, intermediates), Purpose::Server, now, &self.algorithms)?;
-        verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+        if self.verifies_host_name {
+            verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 

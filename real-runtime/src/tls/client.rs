@@ -7,23 +7,25 @@ use highwater_metadata::bridges::BridgeTls;
 use highwater_metadata::settings::TlsSettings;
 use highwater_runtime::{NetError, Reader, Writer};
 use highwater_truststore::Truststore;
+use highwater_types::LinkTls;
 use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;
 use tokio::net::TcpStream;
 
 use super::context::{certified_key, failed};
 use super::openssl_context::OpenSslContext;
-use super::pem::{Identity, PemFile};
+use super::pem::{Identity, PemFile, TlsFileError};
 use super::rustls_connection::RustlsConnection;
 use super::session::Session;
-use super::{TlsStream, provider};
+use super::{TlsStream, link, provider};
 
-/// Connects to MQTT brokers outside the cluster.
+/// Connects to brokers outside the cluster, for bridges and links.
 pub struct TlsClient(Config);
 
 enum Config {
     Rustls(Arc<ClientConfig>),
     OpenSsl(OpenSslContext, BridgeTls),
+    Link(Arc<ClientConfig>),
 }
 
 impl TlsClient {
@@ -50,13 +52,26 @@ impl TlsClient {
             let context = OpenSslContext::client(&truststore, own, alpn)?;
             return Ok(Self(Config::OpenSsl(context, options)));
         }
-        let builder = truststore.client_config(provider());
-        let mut config = match own.map(certified_key).transpose().map_err(failed)? {
-            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
-            None => builder.with_no_client_auth(),
-        };
+        let mut config = rustls_config(truststore, own, true).map_err(failed)?;
         config.alpn_protocols.extend(alpn.map(Vec::from));
         Ok(Self(Config::Rustls(Arc::new(config))))
+    }
+
+    /// A client with the settings of a link. Blocks on the disk if it needs the system's CAs.
+    ///
+    /// # Errors
+    /// A [`TlsClient::link_failure`] if a certificate or the key cannot be used.
+    pub fn for_link(tls: &LinkTls) -> Result<Self, NetError> {
+        link::config(tls).map(|config| Self(Config::Link(Arc::new(config))))
+    }
+
+    /// The cause and its remedy, if `error` is from a link's connection and a retry cannot end it.
+    #[must_use]
+    pub fn link_failure(error: &NetError) -> Option<&str> {
+        match error {
+            NetError::Failed(text) => text.strip_prefix(link::LASTING),
+            _ => None,
+        }
     }
 
     /// Connects to `addr` (`host:port`) within `limit`.
@@ -81,8 +96,24 @@ impl TlsClient {
             Config::OpenSsl(context, options) => {
                 Session::new(context.connect(host, options.accepts_any_host)?, record_len)
             }
+            Config::Link(config) => {
+                let connection = RustlsConnection::client(Arc::clone(config), host)?;
+                Session::new(connection.explained_by(link::explain), None)
+            }
         }
     }
+}
+
+pub(super) fn rustls_config(
+    truststore: Arc<Truststore>,
+    own: Option<Identity<'_>>,
+    verifies_host_name: bool,
+) -> Result<ClientConfig, TlsFileError> {
+    let builder = truststore.client_config_with(provider(), verifies_host_name);
+    Ok(match own.map(certified_key).transpose()? {
+        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+        None => builder.with_no_client_auth(),
+    })
 }
 
 /// The host name or IP address in `host:port`.

@@ -1,4 +1,4 @@
-//! TLS for listeners, for bridges and between brokers: on rustls, or if configured on OpenSSL.
+//! TLS for listeners, for bridges and links, and between brokers: on rustls, or if configured on OpenSSL.
 //!
 //! A [`TlsContext`] holds the certificates of one listener. Each connection gets a `Session`, which
 //! encrypts and decrypts without I/O, inside a `TlsStream`, which both halves of the connection
@@ -12,6 +12,7 @@ mod explain;
 #[cfg(debug_assertions)]
 pub mod fuzz;
 mod https;
+mod link;
 #[cfg(feature = "openssl")]
 mod openssl_connection;
 #[cfg_attr(not(feature = "openssl"), path = "without_openssl.rs")]

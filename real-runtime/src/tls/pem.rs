@@ -59,6 +59,15 @@ pub fn read_truststore(
 }
 
 impl PemFile {
+    /// PEM text that is not in a file. Errors call it `name`.
+    pub(super) fn of_text(setting: &'static str, name: &str, text: &str) -> Self {
+        Self {
+            setting,
+            path: name.to_owned(),
+            content: text.as_bytes().to_vec(),
+        }
+    }
+
     pub(super) fn read(setting: &'static str, path: &str) -> Result<Self, TlsFileError> {
         let mut file = Self {
             setting,

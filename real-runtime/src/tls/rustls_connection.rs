@@ -24,6 +24,8 @@ pub(super) struct RustlsConnection {
     before_hello: Option<Arc<ServerConfig>>,
     /// The most plaintext in one record that the peer accepts.
     record_len: usize,
+    /// Gives the text of an error, with the settings that the operator should check.
+    explain: fn(&rustls::Error) -> String,
 }
 
 /// rustls's state of either end.
@@ -49,6 +51,7 @@ impl RustlsConnection {
             side: Side::Server(side.map_err(failed)?),
             before_hello: Some(config),
             record_len: RECORD_BYTES,
+            explain,
         })
     }
 
@@ -60,7 +63,13 @@ impl RustlsConnection {
             side: Side::Client(side.map_err(failed)?),
             before_hello: None,
             record_len: RECORD_BYTES,
+            explain,
         })
+    }
+
+    /// Replaces the texts of errors, which by default name the settings of listeners and bridges.
+    pub(super) fn explained_by(self, explain: fn(&rustls::Error) -> String) -> Self {
+        Self { explain, ..self }
     }
 
     fn common(&self) -> &CommonState {
@@ -91,7 +100,7 @@ impl RustlsConnection {
         };
         // rustls returns what it has queued, here the alert, before it looks at more input.
         while self.common().wants_write() && step(&mut self.side) == Ok(true) {}
-        Err(explain(&error))
+        Err((self.explain)(&error))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Opens the connections of MQTT bridges. Their files are read at each attempt, so a renewed
-//! certificate or password needs no restart.
+//! Opens the connections of MQTT bridges and of links. A bridge's files are read at each attempt, so
+//! a renewed certificate or password needs no restart.
 
 use std::io::Read;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use highwater_metadata::bridges::BridgeDefinition;
 use highwater_real_runtime::RealNet;
 use highwater_real_runtime::tls::{self, TlsClient};
-use highwater_runtime::{NetBackend, NetError, NetFuture};
-use highwater_server::{BridgeDialer, Dialed};
+use highwater_runtime::{NetBackend, NetError, NetFuture, Reader, Writer};
+use highwater_server::{BridgeDialer, Dialed, Dialer};
 use highwater_truststore::Truststore;
-use highwater_types::Secret;
+use highwater_types::{LinkTls, Secret};
 
 const SETTING: &str = "mqtt.bridges";
 
@@ -28,12 +28,30 @@ impl BridgeDialer for HostDialer {
             let files = tokio::task::spawn_blocking(move || (this.tls(&own), this.password(&own)));
             let (tls, password) = files.await.map_err(failed)?;
             let password = password?;
-            let (reader, writer) = match tls? {
-                Some(tls) => tls.connect(&bridge.address, limit).await?,
-                None => RealNet::default().connect(&bridge.address, limit).await?,
-            };
+            let (reader, writer) = connect(&bridge.address, tls?, limit).await?;
             Ok((reader, writer, password))
         })
+    }
+}
+
+impl Dialer for HostDialer {
+    fn dial<'a>(
+        &'a self,
+        address: &'a str,
+        tls: Option<&'a LinkTls>,
+        limit: Duration,
+    ) -> NetFuture<'a, (Reader, Writer)> {
+        Box::pin(async move {
+            let Some(tls) = tls.cloned() else {
+                return connect(address, None, limit).await;
+            };
+            let tls = tokio::task::spawn_blocking(move || TlsClient::for_link(&tls));
+            connect(address, Some(tls.await.map_err(failed)??), limit).await
+        })
+    }
+
+    fn explain_tls(&self, error: &NetError) -> Option<String> {
+        TlsClient::link_failure(error).map(str::to_owned)
     }
 }
 
@@ -80,6 +98,17 @@ impl HostDialer {
         password.pop_if(|it| *it == b'\n');
         password.pop_if(|it| *it == b'\r');
         Ok(Some(Secret::new(password)))
+    }
+}
+
+async fn connect(
+    address: &str,
+    tls: Option<TlsClient>,
+    limit: Duration,
+) -> Result<(Reader, Writer), NetError> {
+    match tls {
+        Some(tls) => tls.connect(address, limit).await,
+        None => RealNet::default().connect(address, limit).await,
     }
 }
 
