@@ -8,4 +8,5 @@ pub mod kafka;
 pub mod load;
 pub mod login;
 pub mod mqtt;
+pub mod properties;
 pub mod units;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use highwater_client::login::{
-    ClientConfig, Login, SECRET_BYTES_MAX, Sasl, Tls, read_secret, reason,
+    ClientConfig, Login, Pem, SECRET_BYTES_MAX, Sasl, Tls, read_secret, reason,
 };
 use highwater_sasl::Mechanism;
 use highwater_types::Secret;
@@ -19,7 +19,7 @@ const HEADING: &str = "Login";
 /// users of a machine can read a command line.
 #[derive(Args)]
 pub(super) struct LoginArgs {
-    /// Addresses and credentials as librdkafka properties, the format of `kcat -F`.
+    /// Addresses and credentials as properties of Kafka's Java clients or of librdkafka.
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     #[arg(env = CLIENT_CONFIG, hide_env_values = true)]
     client_config: Option<PathBuf>,
@@ -74,13 +74,14 @@ impl LoginArgs {
         if !(self.tls || self.ca.is_some() || self.cert.is_some() || config.uses_tls) {
             return Ok(None);
         }
-        let (certificate, key) = match &self.cert {
-            Some(certificate) => (Some(certificate.as_path()), self.cert_key.as_deref()),
-            None => (config.certificate.as_deref(), config.key.as_deref()),
+        let [ca, certificate, key] =
+            [&self.ca, &self.cert, &self.cert_key].map(|path| path.clone().map(Pem::File));
+        let identity = match &certificate {
+            Some(certificate) => Some((certificate, key.as_ref().unwrap_or(certificate))),
+            None => config.identity(),
         };
-        let identity = certificate.map(|certificate| (certificate, key.unwrap_or(certificate)));
-        let ca = self.ca.as_deref().or(config.ca.as_deref());
-        Ok(Some(Tls::load(ca, identity)?))
+        let ca = ca.as_ref().or(config.ca.as_ref());
+        Ok(Some(Tls::new(ca, identity, !config.accepts_any_host)?))
     }
 
     fn sasl(&self, config: &ClientConfig, default: Mechanism) -> Result<Option<Sasl>, Failure> {

@@ -1,14 +1,12 @@
-//! Parses a Java properties file, such as Kafka's `server.properties`.
-//!
-//! Source: the documentation of `java.util.Properties.load`.
+//! Reads Kafka's `server.properties`.
 
 use std::fs;
 use std::path::Path;
 
+use highwater_client::properties::{self, Entry};
+
 use super::Property;
 use crate::settings_file::FileError;
-
-const WHITESPACE: [char; 3] = [' ', '\t', '\x0c'];
 
 /// Reads the entries of `path` in order, with values trimmed as Kafka trims them. A file that is not
 /// UTF-8 is read as ISO 8859-1, which is Java's encoding.
@@ -21,8 +19,7 @@ pub fn read(path: &Path) -> Result<Vec<Property>, FileError> {
         why,
     };
     let bytes = fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-    let text = String::from_utf8(bytes)
-        .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect());
+    let text = properties::decode(bytes);
     parse(&path.display().to_string(), &text).map_err(|line| FileError::BadEscape {
         place: format!("{}:{line}", path.display()),
     })
@@ -30,122 +27,12 @@ pub fn read(path: &Path) -> Result<Vec<Property>, FileError> {
 
 /// Parses the `text` of the file `name`. The error is the line of a malformed `\u` escape.
 pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, usize> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    let lines = text.split(['\n', '\r']);
-    let mut lines = lines
-        .map(|it| it.trim_start_matches(WHITESPACE))
-        .zip(1_usize..);
-    let mut properties = Vec::new();
-    while let Some((first, number)) = lines.next() {
-        if first.is_empty() || first.starts_with(['#', '!']) {
-            continue;
-        }
-        let mut line = first.to_owned();
-        // An odd number of trailing backslashes continues the line.
-        while (line.len() - line.trim_end_matches('\\').len()) % 2 == 1 {
-            line.pop();
-            line += lines.next().map_or("", |(next, _)| next);
-        }
-        let (key, value) = split(&line);
-        properties.push(Property {
-            place: format!("{name}:{number}"),
-            key: unescape(key).ok_or(number)?,
-            value: unescape(value).ok_or(number)?.trim().to_owned(),
-            may_be_other_variable: false,
-        });
-    }
-    Ok(properties)
-}
-
-/// Splits `line` at the first `=`, `:` or whitespace that is not escaped.
-fn split(line: &str) -> (&str, &str) {
-    let mut is_escaped = false;
-    let end = line.find(|character| {
-        let is_separator = matches!(character, '=' | ':') || WHITESPACE.contains(&character);
-        let is_end = is_separator && !is_escaped;
-        is_escaped = character == '\\' && !is_escaped;
-        is_end
-    });
-    let (key, rest) = line.split_at(end.unwrap_or(line.len()));
-    let rest = rest.trim_start_matches(WHITESPACE);
-    (key, rest.strip_prefix(['=', ':']).unwrap_or(rest))
-}
-
-fn unescape(text: &str) -> Option<String> {
-    // Two `\u` escapes may form a surrogate pair.
-    let mut units: Vec<u16> = Vec::new();
-    let mut characters = text.chars();
-    while let Some(mut character) = characters.next() {
-        if character == '\\' {
-            character = match characters.next()? {
-                't' => '\t',
-                'n' => '\n',
-                'r' => '\r',
-                'f' => '\x0c',
-                'u' => {
-                    let mut unit = 0;
-                    for _ in 0..4 {
-                        unit = unit << 4 | characters.next()?.to_digit(16)? as u16;
-                    }
-                    units.push(unit);
-                    continue;
-                }
-                other => other,
-            };
-        }
-        units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
-    }
-    String::from_utf16(&units).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn entries(text: &str) -> Vec<String> {
-        let parsed = parse("f", text).expect("the escapes are valid").into_iter();
-        let shown = parsed.map(|it| format!("{} <{}> <{}>", it.place, it.key, it.value));
-        shown.collect()
-    }
-
-    #[test]
-    fn separators_comments_and_line_ends_are_those_of_java() {
-        let text = "\u{feff}a=1\r\n  b : 2 \r! c=3\n# d=4\\\ne 5 # 6\nf\ng==h:i";
-        let expected = [
-            "f:1 <a> <1>",
-            "f:2 <b> <2>",
-            "f:5 <e> <5 # 6>",
-            "f:6 <f> <>",
-            "f:7 <g> <=h:i>",
-        ];
-        assert_eq!(entries(text), expected);
-    }
-
-    #[test]
-    fn an_odd_number_of_backslashes_continues_a_line() {
-        let text = "a=1,\\\n   #2 \\\n\t3\nb=\\\\\nc=\\\n\nd=4\\";
-        let expected = [
-            "f:1 <a> <1,#2 3>",
-            "f:4 <b> <\\>",
-            "f:5 <c> <>",
-            "f:7 <d> <4>",
-        ];
-        assert_eq!(entries(text), expected);
-    }
-
-    #[test]
-    fn escapes_are_decoded_and_a_malformed_one_is_reported_with_its_line() {
-        let text = r"a\=\ b=PLAINTEXT\://\u00e9\t\ud83d\ude00\q";
-        assert_eq!(entries(text), ["f:1 <a= b> <PLAINTEXT://é\t😀q>"]);
-        for bad in [r"C:\users", r"\u12", r"\ud83d"] {
-            assert_eq!(parse("f", &format!("\na={bad}")).err(), Some(2), "{bad}");
-        }
-    }
-
-    #[test]
-    fn a_file_that_is_not_utf_8_is_read_as_iso_8859_1() {
-        let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        fs::write(file.path(), b"broker.rack=Z\xfcrich").expect("the file is writable");
-        assert_eq!(read(file.path()).expect("it is valid")[0].value, "Zürich");
-    }
+    let entries = properties::parse(text, &[])?.into_iter();
+    let property = |entry: Entry| Property {
+        place: format!("{name}:{}", entry.line),
+        key: entry.key,
+        value: entry.value,
+        may_be_other_variable: false,
+    };
+    Ok(entries.map(property).collect())
 }

@@ -2,14 +2,18 @@
 
 mod client_config;
 mod error;
+mod jaas;
+mod pem;
 mod sasl;
 mod stream;
 mod tls;
 
 pub use client_config::ClientConfig;
 pub use error::LoginError;
+pub use highwater_kafka_client::session::is_tls_alert;
+pub use pem::Pem;
 pub use sasl::{Exchange, SECRET_BYTES_MAX, Sasl, read_secret};
-pub use stream::{DialError, Stream, connect_socket, is_closed, is_timeout, is_tls_alert, reason};
+pub use stream::{DialError, Stream, connect_socket, is_closed, is_timeout, reason};
 pub use tls::{Tls, host, provider};
 
 /// The security settings of a command. The default is plaintext without authentication.

@@ -205,12 +205,6 @@ pub fn connect_socket(addr: &SocketAddr, timeout: Duration) -> io::Result<TcpStr
     Ok(stream)
 }
 
-/// Whether the first bytes from a peer are a TLS alert record (RFC 8446, 5.1).
-#[must_use]
-pub fn is_tls_alert(bytes: &[u8]) -> bool {
-    bytes.starts_with(&[0x15, 0x03])
-}
-
 /// Whether a write failed because the peer has closed the connection.
 #[must_use]
 pub fn is_closed(error: &io::Error) -> bool {

@@ -7,17 +7,14 @@ use std::sync::Arc;
 use highwater_truststore::{ChainError, Truststore};
 use jiff::Timestamp;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, ClientConnection, Error};
 
-use super::{LoginError, reason};
+use super::LoginError;
+use super::pem::{Pem, Role};
 
-const CA: &str = "the CA certificate";
-const CERTIFICATE: &str = "the client certificate";
-const KEY: &str = "the key of the client certificate";
-
-/// TLS 1.2 or 1.3. The broker's certificate chain and host name are always verified.
+/// TLS 1.2 or 1.3. The broker's certificate chain is always verified.
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<rustls::ClientConfig>,
@@ -32,22 +29,39 @@ impl Tls {
     /// # Errors
     /// [`LoginError::File`] or [`LoginError::NoRoots`].
     pub fn load(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Self, LoginError> {
-        let builder = Arc::new(truststore(ca)?).client_config(provider());
-        let config = match identity {
-            None => builder.with_no_client_auth(),
-            Some((chain, key)) => builder
-                .with_client_auth_cert(certificates(chain, CERTIFICATE)?, private_key(key)?)
-                .map_err(|error| {
-                    let why = format!("it does not fit {} ({error})", chain.display());
-                    unusable(key, KEY, why)
-                })?,
-        };
+        let file = |path: &Path| Pem::File(path.to_owned());
+        let identity = identity.map(|(chain, key)| (file(chain), file(key)));
+        let identity = identity.as_ref().map(|(chain, key)| (chain, key));
+        Self::new(ca.map(file).as_ref(), identity, true)
+    }
+
+    /// Like [`Tls::load`]. Without `ca`, the host name is verified in any case.
+    ///
+    /// # Errors
+    /// [`LoginError::File`] or [`LoginError::NoRoots`].
+    pub fn new(
+        ca: Option<&Pem>,
+        identity: Option<(&Pem, &Pem)>,
+        verifies_host_name: bool,
+    ) -> Result<Self, LoginError> {
+        let truststore = ca.map_or_else(system_truststore, truststore)?;
         Ok(Self {
-            config: Arc::new(config),
-            roots: ca.map_or("the system's root certificates".to_owned(), |path| {
-                path.display().to_string()
-            }),
+            config: Arc::new(config(
+                truststore,
+                identity,
+                verifies_host_name || ca.is_none(),
+            )?),
+            roots: ca.map_or("the system's root certificates".to_owned(), Pem::name),
         })
+    }
+
+    /// Checks the certificates and the key, for use on another machine.
+    pub(super) fn check(
+        ca: Option<&Pem>,
+        identity: Option<(&Pem, &Pem)>,
+    ) -> Result<(), LoginError> {
+        let truststore = ca.map(truststore).transpose()?.unwrap_or_default();
+        config(truststore, identity, true).map(drop)
     }
 
     /// Whether a client certificate is configured.
@@ -169,43 +183,40 @@ pub fn host(addr: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-fn truststore(ca: Option<&Path>) -> Result<Truststore, LoginError> {
-    let Some(path) = ca else {
-        let system = Some(Truststore::system()).filter(|it| !it.entries().is_empty());
-        return system.ok_or(LoginError::NoRoots);
+fn config(
+    truststore: Truststore,
+    identity: Option<(&Pem, &Pem)>,
+    verifies_host_name: bool,
+) -> Result<rustls::ClientConfig, LoginError> {
+    let builder = Arc::new(truststore).client_config_with(provider(), verifies_host_name);
+    let Some((chain, key)) = identity else {
+        return Ok(builder.with_no_client_auth());
     };
-    let truststore = Truststore::default().with(&certificates(path, CA)?);
-    truststore.map_err(|error| unusable(path, CA, error.to_string()))
-}
-
-fn certificates(
-    path: &Path,
-    role: &'static str,
-) -> Result<Vec<CertificateDer<'static>>, LoginError> {
-    let found =
-        CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match found {
-        Ok(found) if !found.is_empty() => Ok(found),
-        Err(pem::Error::Io(error)) => Err(unusable(path, role, reason(&error))),
-        _ => Err(unusable(path, role, "expected certificates in PEM format")),
-    }
-}
-
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, LoginError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|error| match error {
-        pem::Error::Io(error) => unusable(path, KEY, reason(&error)),
-        _ => unusable(
-            path,
-            KEY,
-            "expected an unencrypted private key in PEM format. Pass one with --cert-key FILE",
-        ),
+    let certificates = certificates(chain, Role::Certificate)?;
+    // The parser's message may quote the key.
+    let private_key = PrivateKeyDer::from_pem_slice(key.read(Role::Key)?.as_bytes())
+        .map_err(|_| key.error(Role::Key, "it is not valid PEM"))?;
+    let config = builder.with_client_auth_cert(certificates, private_key);
+    config.map_err(|error| {
+        key.error(
+            Role::Key,
+            format!("it does not fit {} ({error})", chain.name()),
+        )
     })
 }
 
-fn unusable(path: &Path, role: &'static str, why: impl Into<String>) -> LoginError {
-    LoginError::File {
-        path: path.to_owned(),
-        role,
-        why: why.into(),
-    }
+fn system_truststore() -> Result<Truststore, LoginError> {
+    let system = Some(Truststore::system()).filter(|system| !system.entries().is_empty());
+    system.ok_or(LoginError::NoRoots)
+}
+
+fn truststore(ca: &Pem) -> Result<Truststore, LoginError> {
+    let truststore = Truststore::default().with(&certificates(ca, Role::Ca)?);
+    truststore.map_err(|error| ca.error(Role::Ca, error.to_string()))
+}
+
+fn certificates(pem: &Pem, role: Role) -> Result<Vec<CertificateDer<'static>>, LoginError> {
+    let text = pem.read(role)?;
+    let found: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    found.map_err(|_| pem.error(role, "expected certificates in PEM format"))
 }
