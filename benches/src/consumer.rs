@@ -159,6 +159,7 @@ mod tests {
             name: "topic".to_owned(),
             id: Default::default(),
             internal: false,
+            error: 0,
             partitions: Vec::new(),
         };
         let mut consumer = Consumer::new(&topic, vec![(3, 1), (5, 2)], LIMITS);

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use highwater_client::kafka::{self, Client, ClientError, Cluster, ConfigResource, OffsetSpec};
+use highwater_client::kafka::{
+    self, Client, ClientError, Cluster, ClusterLookup, ConfigResource, OffsetSpec, TopicLookup,
+};
 use highwater_client::login::Login;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};

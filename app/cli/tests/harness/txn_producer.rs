@@ -139,7 +139,7 @@ impl TxnProducer {
 }
 
 /// Repeats `request` while the `code` of its response is in [`RETRIED`].
-pub fn retried<Q: Request>(
+pub fn retried<Q: Request + 'static>(
     addr: &str,
     request: &Q,
     version: i16,
@@ -156,7 +156,7 @@ pub fn retried<Q: Request>(
 }
 
 /// Sends one request on a new connection.
-fn call<Q: Request>(addr: &str, request: &Q, version: i16) -> Q::Response {
+fn call<Q: Request + 'static>(addr: &str, request: &Q, version: i16) -> Q::Response {
     let socket = TcpStream::connect(addr).expect("the broker listens");
     let connection = Connection::plaintext(addr.to_owned(), socket, RETRY_LIMIT);
     let response = connection.and_then(|mut it| it.call_in_version(request, version));

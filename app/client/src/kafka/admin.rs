@@ -19,7 +19,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use serde::Serialize;
 
-use super::{Client, ClientError, Cluster, Right, TIMEOUT, Topic};
+use super::{Client, ClientError, Cluster, ClusterLookup, Right, TIMEOUT, Topic};
 
 const CREATE_TOPICS_MAX: i16 = 7;
 /// Later versions identify topics by a structure that also allows topic ids.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_kafka_client::broker_address;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
 use kafka_protocol::messages::{
@@ -103,15 +104,8 @@ impl Client {
             message,
         )?;
         let brokers = response.brokers.into_iter().map(|broker| {
-            let host = broker.host.as_str();
-            let colons = host.contains(':');
-            let host = if colons {
-                format!("[{host}]")
-            } else {
-                host.to_owned()
-            };
             let known = Broker {
-                addr: format!("{host}:{}", broker.port),
+                addr: broker_address(&broker.host, broker.port),
                 rack: broker.rack.map(|rack| rack.to_string()),
                 is_fenced: broker.is_fenced,
             };

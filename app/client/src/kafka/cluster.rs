@@ -2,58 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
-use kafka_protocol::protocol::StrBytes;
-use serde::Serialize;
+use highwater_kafka_client::{Cluster, Partition, Topic, metadata_request};
+use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use uuid::Uuid;
 
 use super::{Client, ClientError, Right};
 
+pub(super) use highwater_kafka_client::METADATA_MAX;
+
 /// The explanation for a topic name with a slash, which Kafka never allows.
 const MQTT_NAME_HINT: &str = "this is not a valid Kafka topic name. MQTT messages are in the topic \
                               mqtt.messages, with their MQTT topic as the key";
-
-/// The highest Metadata version that this client supports.
-pub(super) const METADATA_MAX: i16 = 12;
-
-/// Cluster metadata, as returned by one broker.
-#[derive(Clone, Debug, Default)]
-pub struct Cluster {
-    /// The brokers' addresses, by id.
-    pub brokers: BTreeMap<i32, String>,
-    /// The requested topics, by name.
-    pub topics: BTreeMap<String, Topic>,
-}
-
-/// One topic.
-#[derive(Clone, Debug)]
-pub struct Topic {
-    /// The topic name.
-    pub name: String,
-    /// The topic id; all zeros if the broker has no topic ids.
-    pub id: Uuid,
-    /// Whether the topic is internal.
-    pub internal: bool,
-    /// The partitions, sorted by index.
-    pub partitions: Vec<Partition>,
-}
-
-/// One partition of a topic.
-#[derive(Clone, Debug, Serialize)]
-pub struct Partition {
-    /// The partition index.
-    #[serde(rename = "partition")]
-    pub index: i32,
-    /// The leader's id; -1 if there is no leader.
-    pub leader: i32,
-    /// The leader epoch.
-    pub leader_epoch: i32,
-    /// The ids of all replicas.
-    pub replicas: Vec<i32>,
-    /// The ids of the in-sync replicas.
-    pub isr: Vec<i32>,
-}
 
 impl Client {
     /// Fetches the metadata of all topics.
@@ -63,7 +22,7 @@ impl Client {
     pub fn cluster(&mut self) -> Result<Cluster, ClientError> {
         let request = MetadataRequest::default().with_topics(None);
         let response = self.call(&request, METADATA_MAX)?;
-        let cluster = read(&response, None)?;
+        let cluster = Cluster::read(&response);
         self.discovered = cluster.brokers.values().cloned().collect();
         Ok(cluster)
     }
@@ -84,7 +43,7 @@ impl Client {
         response: &MetadataResponse,
         name: &str,
     ) -> Result<(Cluster, Topic), ClientError> {
-        let cluster = read(response, Some(name))
+        let cluster = read(response, name)
             .map_err(|error| self.needs(Right::Topic("describe", name), error))?;
         self.discovered = cluster.brokers.values().cloned().collect();
         let topic = cluster.topics.get(name).cloned();
@@ -111,12 +70,23 @@ impl Client {
     }
 }
 
-impl Topic {
+/// Lookups in a [`Topic`], with the errors of this client.
+pub trait TopicLookup {
     /// Checks that this is still the topic that had `id`.
     ///
     /// # Errors
     /// [`ClientError::TopicRecreated`].
-    pub fn check_id(&self, id: Uuid) -> Result<(), ClientError> {
+    fn check_id(&self, id: Uuid) -> Result<(), ClientError>;
+
+    /// Returns the partition `index`.
+    ///
+    /// # Errors
+    /// [`ClientError::Rejected`], whose message lists the existing partitions.
+    fn partition(&self, index: i32) -> Result<&Partition, ClientError>;
+}
+
+impl TopicLookup for Topic {
+    fn check_id(&self, id: Uuid) -> Result<(), ClientError> {
         if self.id == id {
             Ok(())
         } else {
@@ -124,11 +94,7 @@ impl Topic {
         }
     }
 
-    /// Returns the partition `index`.
-    ///
-    /// # Errors
-    /// [`ClientError::Rejected`], whose message lists the existing partitions.
-    pub fn partition(&self, index: i32) -> Result<&Partition, ClientError> {
+    fn partition(&self, index: i32) -> Result<&Partition, ClientError> {
         let at = self.partitions.binary_search_by_key(&index, |it| it.index);
         let known = at.ok().map(|at| &self.partitions[at]);
         known.ok_or_else(|| ClientError::Rejected {
@@ -139,12 +105,34 @@ impl Topic {
     }
 }
 
-impl Cluster {
+/// Lookups in a [`Cluster`], with the errors of this client.
+pub trait ClusterLookup {
     /// Returns the address of the leader of `partition`.
     ///
     /// # Errors
     /// [`ClientError::Rejected`] with the retriable LEADER_NOT_AVAILABLE if there is no leader.
-    pub fn leader(&self, topic: &str, partition: &Partition) -> Result<&str, ClientError> {
+    fn leader(&self, topic: &str, partition: &Partition) -> Result<&str, ClientError>;
+
+    /// Groups the partitions of `topic` by the address of their leader.
+    ///
+    /// # Errors
+    /// As [`Cluster::leader`].
+    fn leaders(&self, topic: &Topic) -> Result<BTreeMap<&str, Vec<i32>>, ClientError>;
+
+    /// Groups `partitions` by the address of their leader, and then by topic. Omits those that are
+    /// unknown or have no leader.
+    fn by_leader<'a>(
+        &self,
+        partitions: &BTreeSet<(&'a str, i32)>,
+    ) -> BTreeMap<&str, BTreeMap<&'a str, Vec<i32>>>;
+
+    /// Turns a failed connection to the leader of a partition into an error that names the
+    /// partition and the broker, if the cluster has several brokers.
+    fn at_leader(&self, topic: &Topic, partition: i32, error: ClientError) -> ClientError;
+}
+
+impl ClusterLookup for Cluster {
+    fn leader(&self, topic: &str, partition: &Partition) -> Result<&str, ClientError> {
         self.brokers
             .get(&partition.leader)
             .map(String::as_str)
@@ -155,11 +143,7 @@ impl Cluster {
             })
     }
 
-    /// Groups the partitions of `topic` by the address of their leader.
-    ///
-    /// # Errors
-    /// As [`Cluster::leader`].
-    pub fn leaders(&self, topic: &Topic) -> Result<BTreeMap<&str, Vec<i32>>, ClientError> {
+    fn leaders(&self, topic: &Topic) -> Result<BTreeMap<&str, Vec<i32>>, ClientError> {
         let mut leaders: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for partition in &topic.partitions {
             let leader = self.leader(&topic.name, partition)?;
@@ -168,9 +152,7 @@ impl Cluster {
         Ok(leaders)
     }
 
-    /// Groups `partitions` by the address of their leader, and then by topic. Omits those that are
-    /// unknown or have no leader.
-    pub(super) fn by_leader<'a>(
+    fn by_leader<'a>(
         &self,
         partitions: &BTreeSet<(&'a str, i32)>,
     ) -> BTreeMap<&str, BTreeMap<&'a str, Vec<i32>>> {
@@ -186,14 +168,7 @@ impl Cluster {
         leaders
     }
 
-    /// Turns a failed connection to the leader of a partition into an error that names the
-    /// partition and the broker, if the cluster has several brokers.
-    pub(super) fn at_leader(
-        &self,
-        topic: &Topic,
-        partition: i32,
-        error: ClientError,
-    ) -> ClientError {
+    fn at_leader(&self, topic: &Topic, partition: i32, error: ClientError) -> ClientError {
         let mut known = topic.partitions.iter();
         let known = known.find(|known| known.index == partition);
         match (error, known) {
@@ -212,11 +187,7 @@ impl Cluster {
 
 /// See [`Client::topic`].
 pub(super) fn topic_request(name: &str, create: bool) -> MetadataRequest {
-    let name = TopicName(StrBytes::from_string(name.to_owned()));
-    let topic = MetadataRequestTopic::default().with_name(Some(name));
-    MetadataRequest::default()
-        .with_topics(Some(vec![topic]))
-        .with_allow_auto_topic_creation(create)
+    metadata_request(Some(&[name.to_owned()]), create)
 }
 
 /// Describes a topic's partition range, for the error about an unknown partition.
@@ -227,54 +198,11 @@ pub(super) fn partitions_text(topic: &Topic) -> String {
     }
 }
 
-pub(super) fn read(
-    response: &MetadataResponse,
-    wanted: Option<&str>,
-) -> Result<Cluster, ClientError> {
-    let mut cluster = Cluster::default();
-    for broker in &response.brokers {
-        let host = broker.host.as_str();
-        let host = if host.contains(':') {
-            format!("[{host}]")
-        } else {
-            host.to_owned()
-        };
-        cluster
-            .brokers
-            .insert(*broker.node_id, format!("{host}:{}", broker.port));
-    }
-    for topic in &response.topics {
-        let name = topic
-            .name
-            .as_ref()
-            .map(|name| name.to_string())
-            .unwrap_or_default();
-        if wanted == Some(name.as_str()) {
-            let hint = name.contains('/').then(|| MQTT_NAME_HINT.to_owned());
-            ClientError::check(format!("find topic {name:?}"), topic.error_code, hint)?;
-        }
-        let mut partitions: Vec<_> = topic
-            .partitions
-            .iter()
-            .map(|partition| Partition {
-                index: partition.partition_index,
-                leader: *partition.leader_id,
-                leader_epoch: partition.leader_epoch,
-                replicas: partition.replica_nodes.iter().map(|id| id.0).collect(),
-                isr: partition.isr_nodes.iter().map(|id| id.0).collect(),
-            })
-            .collect();
-        partitions.sort_by_key(|partition| partition.index);
-        let (id, internal) = (topic.topic_id, topic.is_internal);
-        cluster.topics.insert(
-            name.clone(),
-            Topic {
-                name,
-                id,
-                internal,
-                partitions,
-            },
-        );
-    }
+/// Fails if the response has an error for the topic `name`.
+fn read(response: &MetadataResponse, name: &str) -> Result<Cluster, ClientError> {
+    let cluster = Cluster::read(response);
+    let code = cluster.topics.get(name).map_or(0, |topic| topic.error);
+    let hint = name.contains('/').then(|| MQTT_NAME_HINT.to_owned());
+    ClientError::check(format!("find topic {name:?}"), code, hint)?;
     Ok(cluster)
 }

@@ -5,30 +5,26 @@ mod fixed_version;
 mod pipeline;
 mod sasl;
 
-use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
+use std::ops::RangeInclusive;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use highwater_protocol_kafka::message::protocol::{
-    Decodable, Encodable, HeaderVersion, Request, StrBytes,
-};
+use bytes::{Bytes, BytesMut};
+use highwater_kafka_client::session::{self, Call, Expected, Session, SessionError};
+use highwater_protocol_kafka::message::protocol::{Decodable, Request, StrBytes};
 use highwater_protocol_peer::Response as AdminResponse;
-use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
-};
+use kafka_protocol::messages::ApiKey;
 
 use super::{CONNECT_LIMIT, ClientError, TIMEOUT};
-use crate::login::{DialError, Login, LoginError, Stream, is_timeout, is_tls_alert, reason};
+use crate::login::{DialError, Login, LoginError, Stream, is_timeout, reason};
 
 pub use pipeline::ProducePipeline;
 
 /// The maximum response size. A peer that announces a larger frame is not a Kafka broker.
 const FRAME_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// The highest ApiVersions version that this client supports.
-pub(super) const API_VERSIONS_MAX: i16 = 3;
+const CLIENT_ID: &str = "highwater";
 
 /// Requests that need the controller. Without one, a broker holds them until they time out.
 const FOR_CONTROLLER: [ApiKey; 13] = [
@@ -58,17 +54,13 @@ pub struct Connection {
     addr: String,
     stream: Stream,
     login: Login,
-    /// When to authenticate next, if the login has credentials; `None` if never.
-    login_due: Option<Instant>,
+    session: Session,
+    /// The origin of the times in `session`.
+    opened: Instant,
     /// Whether a request other than ApiVersions has received a response.
     has_served: bool,
     /// The timeout for each response.
     timeout: Duration,
-    /// The end of the broker's latest `throttle_time_ms`; `None` once it has been waited for.
-    throttled_until: Option<Instant>,
-    correlation_id: i32,
-    /// The version range that the broker supports, by API key.
-    served: BTreeMap<i16, (i16, i16)>,
 }
 
 impl Connection {
@@ -106,12 +98,10 @@ impl Connection {
             addr,
             stream,
             login: login.clone(),
-            login_due: Some(Instant::now()),
+            session: Session::new(CLIENT_ID),
+            opened: Instant::now(),
             has_served: false,
             timeout,
-            throttled_until: None,
-            correlation_id: 0,
-            served: BTreeMap::new(),
         }
     }
 
@@ -134,7 +124,7 @@ impl Connection {
     /// Delays the next request by `pause`. The broker reads none for that time (KIP-219), so a
     /// request that is sent earlier could time out.
     pub(super) fn throttle(&mut self, pause: Duration) {
-        self.throttled_until = Some(Instant::now() + pause);
+        self.session.throttle(self.opened.elapsed(), pause);
     }
 
     /// Sends ApiVersions, and returns the number of APIs that the broker serves.
@@ -142,32 +132,23 @@ impl Connection {
     /// # Errors
     /// See [`ClientError`].
     pub fn negotiate_versions(&mut self) -> Result<usize, ClientError> {
-        let mut response = self.exchange(&api_versions_request(), API_VERSIONS_MAX)?;
-        // An older broker responds with UNSUPPORTED_VERSION (35) in version 0: retry with version
-        // 0.
-        let mut version = API_VERSIONS_MAX;
-        if response.get(..2) == Some(&35i16.to_be_bytes()) {
-            version = 0;
-            response = self.exchange(&ApiVersionsRequest::default(), version)?;
+        while let Some((request, version)) = self.session.versions_request() {
+            let body = self.exchange(&request, version)?;
+            self.session
+                .on_versions(body)
+                .map_err(|error| self.failed(error))?;
         }
-        let versions = ApiVersionsResponse::decode(&mut response, version)
-            .map_err(|error| self.malformed(error.to_string()))?;
-        ClientError::check("fetch the broker's API versions", versions.error_code, None)?;
-        for api in versions.api_keys {
-            self.served
-                .insert(api.api_key, (api.min_version, api.max_version));
-        }
-        Ok(self.served.len())
+        Ok(self.session.api_count())
     }
 
     /// Sends `request` in the highest version that both sides support, up to `version_max`, and
     /// waits for the response.
-    pub(super) fn call<Q: Request>(
+    pub(super) fn call<Q: Request + 'static>(
         &mut self,
         request: &Q,
         version_max: i16,
     ) -> Result<Q::Response, ClientError> {
-        self.authenticated(|connection| connection.round_trip(request, version_max))
+        self.authenticated(|connection| connection.round_trip(request, 0..=version_max))
     }
 
     /// Runs `call`, after re-authenticating if the session is about to expire.
@@ -175,68 +156,72 @@ impl Connection {
         &mut self,
         call: impl FnOnce(&mut Self) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        if let Some(until) = self.throttled_until.take() {
-            thread::sleep(until.saturating_duration_since(Instant::now()));
-        }
+        thread::sleep(
+            self.session
+                .throttled_until()
+                .saturating_sub(self.opened.elapsed()),
+        );
         self.authenticate_if_due()?;
         let response = call(self).map_err(|error| self.explain_close(error))?;
         self.has_served = true;
         Ok(response)
     }
 
-    fn round_trip<Q: Request>(
+    fn round_trip<Q: Request + 'static>(
         &mut self,
         request: &Q,
-        version_max: i16,
+        versions: RangeInclusive<i16>,
     ) -> Result<Q::Response, ClientError> {
-        let version = self.version::<Q>(version_max)?;
+        let version = self.version_in::<Q>(versions)?;
         let mut response = self.exchange(request, version)?;
         Q::Response::decode(&mut response, version)
             .map_err(|error| self.malformed(error.to_string()))
     }
 
     /// Sends `request` without waiting for a response, for Produce with acks=0.
-    pub(super) fn send_one_way<Q: Request>(
+    pub(super) fn send_one_way<Q: Request + 'static>(
         &mut self,
         request: &Q,
         version_max: i16,
     ) -> Result<(), ClientError> {
         let version = self.version::<Q>(version_max)?;
         self.authenticate_if_due()?;
-        self.send(request, version)
+        self.send(request, version).map(drop)
     }
 
     /// The negotiated version of `Q`.
     fn version<Q: Request>(&self, version_max: i16) -> Result<i16, ClientError> {
-        let ours = Q::VERSIONS;
-        self.served
-            .get(&Q::KEY)
-            .map(|(min, max)| (*min.max(&ours.min), (*max).min(version_max).min(ours.max)))
-            .filter(|(min, max)| min <= max)
-            .map(|(_, max)| max)
-            .ok_or_else(|| ClientError::UnsupportedVersion {
-                addr: self.addr.clone(),
-                api: ApiKey::try_from(Q::KEY)
-                    .map_or_else(|()| Q::KEY.to_string(), |k| format!("{k:?}")),
-            })
+        self.version_in::<Q>(0..=version_max)
     }
 
-    fn send<Q: Request>(&mut self, request: &Q, version: i16) -> Result<(), ClientError> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = encode_request(request, version, self.correlation_id)
-            .map_err(|why| self.malformed(why))?;
-        self.stream
-            .send(&frame)
-            .map_err(|error| self.broken(&error))
+    fn version_in<Q: Request>(&self, versions: RangeInclusive<i16>) -> Result<i16, ClientError> {
+        self.session
+            .version::<Q>(versions)
+            .map_err(|error| self.failed(error))
+    }
+
+    fn send<Q: Request + 'static>(
+        &mut self,
+        request: &Q,
+        version: i16,
+    ) -> Result<Expected, ClientError> {
+        let call = self.session.request(request, version);
+        let Call { parts, expected } = call.map_err(|error| self.failed(error))?;
+        let sent = self.stream.send(&joined(parts));
+        sent.map(|()| expected).map_err(|error| self.broken(&error))
     }
 
     /// Sends a request and returns the response body.
-    fn exchange<Q: Request>(&mut self, request: &Q, version: i16) -> Result<Bytes, ClientError> {
-        self.send(request, version)?;
+    fn exchange<Q: Request + 'static>(
+        &mut self,
+        request: &Q,
+        version: i16,
+    ) -> Result<Bytes, ClientError> {
+        let expected = self.send(request, version)?;
         if FOR_CONTROLLER.iter().any(|api| *api as i16 == Q::KEY) {
             self.await_controller()?;
         }
-        self.receive(self.correlation_id, Q::Response::header_version(version))
+        self.receive(expected)
     }
 
     /// Sends one of Highwater's own requests and waits for the response.
@@ -245,48 +230,32 @@ impl Connection {
         request: &R,
     ) -> Result<AdminResponse<R>, ClientError> {
         let response = self.authenticated(|this| {
-            this.correlation_id = this.correlation_id.wrapping_add(1);
-            let frame = highwater_protocol_admin::encode_request(
-                request,
-                this.correlation_id.cast_unsigned(),
-            );
+            let expected = this.session.next_response(0);
+            let correlation_id = expected.correlation_id.cast_unsigned();
+            let frame = highwater_protocol_admin::encode_request(request, correlation_id);
             let sent = this.stream.send(&frame.concat());
             sent.map_err(|error| this.broken(&error))?;
-            this.receive(this.correlation_id, 0)
+            this.receive(expected)
         })?;
         let reply = highwater_protocol_admin::decode_response::<R>(response);
         reply.map_err(|error| self.malformed(error.to_string()))
     }
 
-    /// Reads the next response, which must have `correlation_id`, and returns its body.
-    fn receive(&mut self, correlation_id: i32, header_version: i16) -> Result<Bytes, ClientError> {
+    /// Reads the next response, which must be the `expected` one, and returns its body.
+    fn receive(&mut self, expected: Expected) -> Result<Bytes, ClientError> {
         let mut prefix = [0; 4];
         self.stream
             .read_exact(&mut prefix)
             .map_err(|error| self.broken(&error))?;
-        if self.served.is_empty() && is_tls_alert(&prefix) {
-            let addr = self.addr.clone();
-            return Err(LoginError::TlsRequired { addr }.into());
-        }
-        let len = u32::from_be_bytes(prefix) as usize;
-        if !(4..=FRAME_BYTES_MAX).contains(&len) {
-            return Err(self.malformed(format!("a frame of {len} bytes")));
-        }
+        let len = self.session.response_len(prefix, FRAME_BYTES_MAX);
+        let len = len.map_err(|error| self.failed(error))?;
         let mut frame = BytesMut::zeroed(len);
         self.stream
             .read_exact(&mut frame)
             .map_err(|error| self.broken(&error))?;
-        let mut frame = frame.freeze();
-        let header = ResponseHeader::decode(&mut frame, header_version)
-            .map_err(|error| self.malformed(error.to_string()))?;
-        if header.correlation_id != correlation_id {
-            let why = format!(
-                "correlation id {} in the response to request {correlation_id}",
-                header.correlation_id
-            );
-            return Err(self.malformed(why));
-        }
-        Ok(frame.copy_to_bytes(frame.remaining()))
+        expected
+            .body(&frame.freeze())
+            .map_err(|error| self.failed(error))
     }
 
     /// Waits for the first byte of a response that needs the controller. If the response is slow,
@@ -336,6 +305,32 @@ impl Connection {
         quorum.map_or(true, |quorum| quorum.leader >= 0)
     }
 
+    /// Adds the address and the command line's advice to `error`.
+    fn failed(&self, error: SessionError) -> ClientError {
+        let addr = self.addr.clone();
+        match (error, &self.login.sasl) {
+            (SessionError::Tls, _) => LoginError::TlsRequired { addr }.into(),
+            (SessionError::Unsupported { api }, _) => ClientError::UnsupportedVersion { addr, api },
+            (
+                SessionError::Code {
+                    what,
+                    code,
+                    message,
+                },
+                _,
+            ) => ClientError::Rejected {
+                what: what.to_owned(),
+                code,
+                message,
+            },
+            (SessionError::Malformed(why), _) => self.malformed(why),
+            (error @ SessionError::Unencodable(_), _) | (error, None) => {
+                self.malformed(error.to_string())
+            }
+            (error, Some(sasl)) => sasl.failed(&addr, error).into(),
+        }
+    }
+
     fn malformed(&self, why: String) -> ClientError {
         ClientError::Malformed {
             addr: self.addr.clone(),
@@ -345,7 +340,11 @@ impl Connection {
 
     fn broken(&self, error: &io::Error) -> ClientError {
         let addr = self.addr.clone();
-        let tls = self.login.tls.as_ref().filter(|_| self.served.is_empty());
+        let tls = self
+            .login
+            .tls
+            .as_ref()
+            .filter(|_| self.session.api_count() == 0);
         if let Some(rejected) = tls.and_then(|tls| tls.explain(&addr, error)) {
             return rejected.into();
         }
@@ -376,30 +375,16 @@ fn closed(addr: String, login: &Login) -> ClientError {
 ///
 /// # Errors
 /// The reason why `version` cannot express the request.
-pub fn encode_request<Q: Request>(
+pub fn encode_request<Q: Request + 'static>(
     request: &Q,
     version: i16,
     correlation_id: i32,
 ) -> Result<Bytes, String> {
-    let header = RequestHeader::default()
-        .with_request_api_key(Q::KEY)
-        .with_request_api_version(version)
-        .with_correlation_id(correlation_id)
-        .with_client_id(Some(StrBytes::from_static_str("highwater")));
-    let mut frame = BytesMut::new();
-    frame.put_u32(0);
-    header
-        .encode(&mut frame, Q::header_version(version))
-        .and_then(|()| request.encode(&mut frame, version))
-        .map_err(|error| format!("cannot encode the request: {error}"))?;
-    let len = u32::try_from(frame.len() - 4).expect("a request is smaller than 4 GiB");
-    frame[..4].copy_from_slice(&len.to_be_bytes());
-    Ok(frame.freeze())
+    let client_id = StrBytes::from_static_str(CLIENT_ID);
+    let parts = session::encode_request(request, version, correlation_id, &client_id);
+    parts.map(joined).map_err(|error| error.to_string())
 }
 
-/// An ApiVersions request that names this client.
-pub(super) fn api_versions_request() -> ApiVersionsRequest {
-    ApiVersionsRequest::default()
-        .with_client_software_name(StrBytes::from_static_str("highwater"))
-        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
+fn joined(parts: Vec<Bytes>) -> Bytes {
+    <[Bytes; 1]>::try_from(parts).map_or_else(|parts| parts.concat().into(), |[only]| only)
 }

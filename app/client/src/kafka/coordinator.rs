@@ -1,5 +1,6 @@
 //! Finds the coordinator of a group or of a transactional id, and sends requests to it.
 
+use highwater_kafka_client::broker_address;
 use highwater_protocol_kafka::message::protocol::{Request, StrBytes};
 use kafka_protocol::messages::FindCoordinatorRequest;
 
@@ -45,22 +46,16 @@ impl Client {
         let message = response.error_message.map(|text| text.to_string());
         let what = format!("find the coordinator of {subject}");
         self.check(right, what, response.error_code, message)?;
-        let host = response.host.as_str();
-        let host = if host.contains(':') {
-            format!("[{host}]")
-        } else {
-            host.to_owned()
-        };
         Ok(Coordinator {
             subject,
             broker: *response.node_id,
-            addr: format!("{host}:{}", response.port),
+            addr: broker_address(&response.host, response.port),
         })
     }
 
     /// Sends `request` to `coordinator`. In a multi-broker cluster, a connection failure becomes
     /// [`ClientError::CoordinatorUnreachable`].
-    pub(super) fn call_coordinator<Q: Request>(
+    pub(super) fn call_coordinator<Q: Request + 'static>(
         &mut self,
         coordinator: &Coordinator,
         request: &Q,

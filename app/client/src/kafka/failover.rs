@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use kafka_protocol::messages::MetadataRequest;
 
-use super::cluster::{METADATA_MAX, read};
+use super::Cluster;
+use super::cluster::METADATA_MAX;
 use super::{Client, ClientError, RETRY_PAUSE};
 
 impl Client {
@@ -60,7 +61,7 @@ impl Client {
     fn discover(&mut self) -> Result<(), ClientError> {
         if self.discovered.is_empty() {
             let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-            let cluster = read(&self.call(&request, METADATA_MAX)?, None)?;
+            let cluster = Cluster::read(&self.call(&request, METADATA_MAX)?);
             self.discovered = cluster.brokers.into_values().collect();
         }
         Ok(())

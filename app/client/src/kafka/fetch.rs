@@ -11,7 +11,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, Cluster, RETRY_PAUSE, Right, Topic};
+use super::{Client, ClientError, Cluster, ClusterLookup, RETRY_PAUSE, Right, Topic, TopicLookup};
 
 pub(super) const LIST_OFFSETS_MAX: i16 = 8;
 /// This version identifies topics by id, so a fetch never continues in a re-created topic.

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::coordinator::Coordinator;
 use super::fetch::LIST_OFFSETS_MAX;
-use super::{Client, ClientError, Cluster, GroupType};
+use super::{Client, ClientError, Cluster, ClusterLookup, GroupType};
 
 const LIST_GROUPS_MAX: i16 = 5;
 /// The first version that batches groups (KIP-709).

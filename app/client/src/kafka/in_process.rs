@@ -52,7 +52,7 @@ impl Client {
 
 impl InProcess {
     /// The broker is of the same release, so no version is negotiated.
-    pub(super) fn call<Q: Request>(
+    pub(super) fn call<Q: Request + 'static>(
         &self,
         addr: &str,
         request: &Q,

@@ -23,7 +23,7 @@ use super::assignor::Assignor;
 use super::cluster::{METADATA_MAX, topic_request};
 use super::coordinator::CoordinatorKey;
 use super::groups::{OFFSET_COMMIT_MAX, OFFSET_FETCH_MAX, commit_request};
-use super::{Client, ClientError, Right, Topic, consumer_protocol};
+use super::{Client, ClientError, Right, Topic, TopicLookup, consumer_protocol};
 
 const JOIN_GROUP_MAX: i16 = 7;
 const SYNC_GROUP_MAX: i16 = 4;
@@ -258,7 +258,7 @@ impl Member {
         Ok(assignments.collect())
     }
 
-    fn call<Q: Request>(
+    fn call<Q: Request + 'static>(
         &mut self,
         request: &Q,
         version_max: i16,
@@ -266,7 +266,7 @@ impl Member {
         self.call_within(request, version_max, RESPONSE_LIMIT, &|| false)
     }
 
-    fn call_within<Q: Request>(
+    fn call_within<Q: Request + 'static>(
         &mut self,
         request: &Q,
         version_max: i16,

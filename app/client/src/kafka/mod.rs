@@ -47,12 +47,13 @@ use crate::login::{Login, LoginError};
 
 pub use admin::{Config, ConfigResource, NewTopic};
 pub use brokers::{Brokers, Quorum, QuorumMember};
-pub use cluster::{Cluster, Partition, Topic};
+pub use cluster::{ClusterLookup, TopicLookup};
 pub use connection::{Connection, ProducePipeline, encode_request};
 pub use error::ClientError;
 pub use fetch::{FetchLimits, Isolation, OffsetSpec, fetch_request};
 pub use group_list::Group;
 pub use groups::{GroupDetail, GroupMember, GroupType};
+pub use highwater_kafka_client::{Cluster, Partition, Topic};
 pub use highwater_protocol_kafka::batch::Fetched;
 pub use member::Member;
 pub use probe::Overview;
@@ -190,7 +191,7 @@ impl Client {
     }
 
     /// Sends `request` to the first reachable broker.
-    fn call<Q: Request>(
+    fn call<Q: Request + 'static>(
         &mut self,
         request: &Q,
         version_max: i16,
@@ -200,7 +201,7 @@ impl Client {
     }
 
     /// Sends `request` to the broker at `addr`. A failed connection is discarded.
-    fn call_at<Q: Request>(
+    fn call_at<Q: Request + 'static>(
         &mut self,
         addr: &str,
         request: &Q,

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::admin::DESCRIBE_CONFIGS_MAX;
-use super::cluster::{self, METADATA_MAX};
+use super::cluster::METADATA_MAX;
 use super::coordinator::FIND_COORDINATOR_MAX;
 use super::fetch::LIST_OFFSETS_MAX;
 use super::{ClientError, Cluster, Connection};
@@ -38,7 +38,7 @@ impl Connection {
         let request = MetadataRequest::default().with_topics((!with_topics).then(Vec::new));
         let response = self.call(&request, METADATA_MAX)?;
         Ok(Overview {
-            cluster: cluster::read(&response, None)?,
+            cluster: Cluster::read(&response),
             cluster_id: response.cluster_id.unwrap_or_default().to_string(),
             controller: *response.controller_id,
         })

@@ -11,7 +11,9 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, Cluster, NewTopic, Right, TIMEOUT, Topic};
+use super::{
+    Client, ClientError, Cluster, ClusterLookup, NewTopic, Right, TIMEOUT, Topic, TopicLookup,
+};
 
 /// Later versions identify topics by id.
 pub(super) const PRODUCE_MAX: i16 = 12;

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, Right};
+use super::{Client, ClientError, ClusterLookup, Right, TopicLookup};
 
 const DESCRIBE_PRODUCERS_MAX: i16 = 0;
 const WRITE_TXN_MARKERS_MAX: i16 = 1;

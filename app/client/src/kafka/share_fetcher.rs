@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::fetch::by_leader;
-use super::{Client, ClientError, Cluster, Right, Topic};
+use super::{Client, ClientError, Cluster, ClusterLookup, Right, Topic};
 
 /// Of ShareFetch and ShareAcknowledge.
 const VERSION_MAX: i16 = 2;

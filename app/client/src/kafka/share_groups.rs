@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_kafka_client::session::{API_VERSIONS_MAX, api_versions_request};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -14,7 +15,6 @@ use kafka_protocol::messages::{
     ShareGroupDescribeRequest, TopicName,
 };
 
-use super::connection::{API_VERSIONS_MAX, api_versions_request};
 use super::coordinator::{Coordinator, CoordinatorKey};
 use super::groups::GroupEpochs;
 use super::{Client, ClientError, GroupDetail, GroupMember, GroupType, Right};

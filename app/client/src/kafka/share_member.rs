@@ -9,7 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::coordinator::{Coordinator, CoordinatorKey};
 use super::share_groups::group_id;
-use super::{Client, ClientError, Right, ShareFetcher, Topic};
+use super::{Client, ClientError, Right, ShareFetcher, Topic, TopicLookup};
 use crate::login::random_bytes;
 
 const HEARTBEAT_MAX: i16 = 1;

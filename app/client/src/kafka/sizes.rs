@@ -6,7 +6,7 @@ use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::{DescribeLogDirsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Client, ClientError, Cluster, Right, Topic};
+use super::{Client, ClientError, Cluster, ClusterLookup, Right, Topic};
 
 const DESCRIBE_LOG_DIRS_MAX: i16 = 4;
 

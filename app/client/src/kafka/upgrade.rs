@@ -1,5 +1,6 @@
 //! Requests that describe and finalize a rolling upgrade.
 
+use highwater_kafka_client::session::{API_VERSIONS_MAX, api_versions_request};
 use highwater_protocol_admin::DescribeUpgrade;
 use highwater_protocol_kafka::message::api::LEVEL_FEATURE;
 use highwater_types::{ClusterLevel, UpgradeStatus};
@@ -7,7 +8,6 @@ use kafka_protocol::messages::UpdateFeaturesRequest;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::protocol::StrBytes;
 
-use super::connection::{API_VERSIONS_MAX, api_versions_request};
 use super::{Client, ClientError, Right, TIMEOUT};
 
 const UPDATE_FEATURES_MAX: i16 = 1;

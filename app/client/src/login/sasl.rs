@@ -1,13 +1,11 @@
-//! Credentials, and the client side of a SASL exchange.
+//! Credentials, and the errors of a login with them.
 
 use std::fs::File;
 use std::io::Read;
-use std::mem;
 use std::path::{Path, PathBuf};
 
-use highwater_sasl::{
-    Mechanism, SaslError, ScramClient, ServerSignature, bearer_message, plain_message,
-};
+use highwater_kafka_client::session::{self, Credentials, SessionError};
+use highwater_sasl::Mechanism;
 use highwater_types::{Secret, shown_secret_path};
 
 use super::{LoginError, random_bytes, reason};
@@ -72,23 +70,48 @@ impl Sasl {
             advice,
         }
     }
+
+    /// Adds the address and the command line's advice to a failure of a login.
+    pub(crate) fn failed(&self, addr: &str, error: SessionError) -> LoginError {
+        let addr = addr.to_owned();
+        match error {
+            SessionError::Rejected { why } => self.rejected(&addr, Some(&why)),
+            SessionError::NoSasl => LoginError::NoSasl { addr },
+            SessionError::Mechanism { enabled } => LoginError::Mechanism {
+                addr,
+                mechanism: self.mechanism().name(),
+                enabled,
+            },
+            SessionError::Unverified(why) => LoginError::Unverified { addr, why },
+            other => LoginError::Unverified {
+                addr,
+                why: other.to_string(),
+            },
+        }
+    }
+
+    /// Calls `start` with the password, or with the token that the file has now.
+    pub(crate) fn with_credentials<T>(
+        &self,
+        start: impl FnOnce(Credentials<'_>) -> T,
+    ) -> Result<T, LoginError> {
+        let (user, secret) = match self {
+            Self::Password { user, password, .. } => (user.as_str(), password),
+            Self::Token { file } => ("", &read_secret(file, "the token file")?),
+        };
+        Ok(start(Credentials {
+            mechanism: self.mechanism(),
+            user,
+            secret,
+        }))
+    }
 }
 
-/// One authentication exchange with the broker at one address.
+/// One authentication exchange with the MQTT listener at one address.
 pub struct Exchange<'a> {
     sasl: &'a Sasl,
     addr: String,
-    step: Step<'a>,
-}
-
-/// The message that the client waits for.
-enum Step<'a> {
-    /// SCRAM's server-first message. Holds the password.
-    Challenge(ScramClient, &'a Secret),
-    /// SCRAM's server-final message.
-    Signature(ServerSignature),
-    /// An empty message, or else the reason for rejecting a token (RFC 7628, 3.2.2).
-    Outcome,
+    exchange: session::Exchange,
 }
 
 impl<'a> Exchange<'a> {
@@ -97,26 +120,18 @@ impl<'a> Exchange<'a> {
     /// # Errors
     /// [`LoginError::File`] if the token cannot be read.
     pub fn start(sasl: &'a Sasl, addr: &str) -> Result<(Self, Vec<u8>), LoginError> {
-        let (step, message) = match sasl {
-            Sasl::Password {
-                mechanism: Mechanism::Scram(hash),
-                user,
-                password,
-            } => {
-                let (client, message) = ScramClient::start(*hash, user, random_bytes());
-                (Step::Challenge(client, password), message)
-            }
-            Sasl::Password { user, password, .. } => (
-                Step::Outcome,
-                plain_message(user, password.expose().as_bytes()),
-            ),
-            Sasl::Token { file } => {
-                let token = read_secret(file, "the token file")?;
-                (Step::Outcome, bearer_message(token.expose().trim()))
-            }
-        };
+        let (exchange, message) = sasl.with_credentials(|credentials| {
+            session::Exchange::start(credentials, random_bytes())
+        })?;
         let addr = addr.to_owned();
-        Ok((Self { sasl, addr, step }, message))
+        Ok((
+            Self {
+                sasl,
+                addr,
+                exchange,
+            },
+            message,
+        ))
     }
 
     /// Returns the response to the broker's `message`, or `None` if the exchange is complete.
@@ -124,26 +139,8 @@ impl<'a> Exchange<'a> {
     /// # Errors
     /// [`LoginError::Rejected`] or [`LoginError::Unverified`]: close the connection.
     pub fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, LoginError> {
-        let unverified = |error: SaslError| LoginError::Unverified {
-            addr: self.addr.clone(),
-            why: error.to_string(),
-        };
-        match mem::replace(&mut self.step, Step::Outcome) {
-            Step::Challenge(client, password) => {
-                let response = client.respond(message, password.expose().as_bytes());
-                let (signature, proof) = response.map_err(unverified)?;
-                self.step = Step::Signature(signature);
-                Ok(Some(proof))
-            }
-            Step::Signature(signature) => {
-                signature.verify(message).map(|()| None).map_err(unverified)
-            }
-            Step::Outcome if message.is_empty() => Ok(None),
-            Step::Outcome => {
-                let why = String::from_utf8_lossy(message);
-                Err(self.sasl.rejected(&self.addr, Some(&why)))
-            }
-        }
+        let response = self.exchange.respond(message);
+        response.map_err(|error| self.sasl.failed(&self.addr, error))
     }
 }
 

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{slice, thread};
 
-use highwater_client::kafka::{Client, ClientError, Cluster, OffsetSpec, ProducePipeline, Topic};
+use highwater_client::kafka::{
+    Client, ClientError, Cluster, ClusterLookup, OffsetSpec, ProducePipeline, Topic,
+};
 use highwater_client::load::{Phase, Schedule, batch};
 use highwater_client::login::{Login, random_bytes};
 use highwater_client::mqtt::{Connection, Publisher, publish_packet};

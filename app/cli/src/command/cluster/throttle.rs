@@ -1,6 +1,6 @@
 //! The replication throttle of `highwater cluster reassign --throttle`.
 
-use highwater_client::kafka::{Client, ClientError, ConfigResource, Topic};
+use highwater_client::kafka::{Client, ClientError, ConfigResource, Topic, TopicLookup};
 
 use super::super::failure::Failure;
 use super::super::wait::{Polled, wait_for};

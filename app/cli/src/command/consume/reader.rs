@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use highwater_client::kafka::{
     Client, ClientError, Cluster, Fetched, Isolation, Member, OffsetSpec, Right, TIMEOUT, Topic,
+    TopicLookup,
 };
 
 use super::super::output;

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use clap::Args;
-use highwater_client::kafka::{Client, OpenTransaction, Transaction};
+use highwater_client::kafka::{Client, OpenTransaction, TopicLookup, Transaction};
 
 use super::super::confirm::confirm;
 use super::super::failure::Failure;

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use highwater_protocol_kafka::message::protocol::{Decodable, HeaderVersion, Request};
+use highwater_protocol_kafka::message::protocol::{Decodable, Request};
 
 use super::{ClientError, Connection};
 use crate::login::is_timeout;
@@ -14,7 +14,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 impl Connection {
     /// Like [`Connection::call`], but waits up to `limit` for the response to begin, and gives up
     /// once `is_cancelled`. After an error the connection must be discarded.
-    pub(in crate::kafka) fn call_within<Q: Request>(
+    pub(in crate::kafka) fn call_within<Q: Request + 'static>(
         &mut self,
         request: &Q,
         version_max: i16,
@@ -23,10 +23,9 @@ impl Connection {
     ) -> Result<Q::Response, ClientError> {
         self.authenticated(|this| {
             let version = this.version::<Q>(version_max)?;
-            this.send(request, version)?;
+            let expected = this.send(request, version)?;
             this.await_response(limit, is_cancelled)?;
-            let mut response =
-                this.receive(this.correlation_id, Q::Response::header_version(version))?;
+            let mut response = this.receive(expected)?;
             Q::Response::decode(&mut response, version)
                 .map_err(|error| this.malformed(error.to_string()))
         })

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use highwater_protocol_kafka::message::protocol::{Decodable, HeaderVersion, Request};
+use highwater_protocol_kafka::message::protocol::{Decodable, Request};
 
 use super::{ClientError, Connection};
 use crate::login::{Login, Stream};
@@ -30,13 +30,13 @@ impl Connection {
     ///
     /// # Errors
     /// The connection failed or timed out, or the response is malformed. Discard the connection.
-    pub fn call_in_version<Q: Request>(
+    pub fn call_in_version<Q: Request + 'static>(
         &mut self,
         request: &Q,
         version: i16,
     ) -> Result<Q::Response, ClientError> {
-        self.send(request, version)?;
-        let mut body = self.receive(self.correlation_id, Q::Response::header_version(version))?;
+        let expected = self.send(request, version)?;
+        let mut body = self.receive(expected)?;
         Q::Response::decode(&mut body, version).map_err(|error| self.malformed(error.to_string()))
     }
 }

@@ -1,10 +1,11 @@
 //! Produce requests with several in flight on one connection, for load generation.
 
-use std::time::Instant;
+use std::collections::VecDeque;
 
 use bytes::Bytes;
+use highwater_kafka_client::session::Expected;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
-use kafka_protocol::protocol::{Decodable, HeaderVersion};
+use kafka_protocol::protocol::Decodable;
 
 use super::Connection;
 use crate::kafka::producer::PRODUCE_MAX;
@@ -21,7 +22,7 @@ pub struct ProducePipeline {
     acks: Acks,
     version: i16,
     /// Requests whose response has not been read.
-    in_flight_count: i32,
+    in_flight: VecDeque<Expected>,
     is_throttled: bool,
 }
 
@@ -37,7 +38,7 @@ impl ProducePipeline {
             connection,
             topic: topic.to_owned(),
             acks,
-            in_flight_count: 0,
+            in_flight: VecDeque::new(),
             is_throttled: false,
         })
     }
@@ -45,10 +46,7 @@ impl ProducePipeline {
     /// Whether all responses must be read before the next request, to re-authenticate.
     #[must_use]
     pub fn must_drain(&self) -> bool {
-        let Connection {
-            login, login_due, ..
-        } = &self.connection;
-        login.sasl.is_some() && login_due.is_some_and(|due| due <= Instant::now())
+        self.connection.is_login_due()
     }
 
     /// Whether any response had a `throttle_time_ms`.
@@ -62,13 +60,15 @@ impl ProducePipeline {
     /// # Errors
     /// See [`ClientError`].
     pub fn send(&mut self, partition: i32, batch: Bytes) -> Result<(), ClientError> {
-        if self.in_flight_count == 0 {
+        if self.in_flight.is_empty() {
             self.connection.authenticate_if_due()?;
         }
         let request = produce_request(&self.topic, self.acks, [(partition, batch)])
             .with_timeout_ms(ACK_TIMEOUT_MS);
-        self.connection.send(&request, self.version)?;
-        self.in_flight_count += i32::from(self.acks != Acks::None);
+        let expected = self.connection.send(&request, self.version)?;
+        if self.acks != Acks::None {
+            self.in_flight.push_back(expected);
+        }
         Ok(())
     }
 
@@ -77,13 +77,11 @@ impl ProducePipeline {
     /// # Errors
     /// [`ClientError::Rejected`] if the batch is rejected. Others: see [`ClientError`].
     pub fn receive(&mut self) -> Result<(), ClientError> {
-        if self.in_flight_count == 0 {
+        let Some(oldest) = self.in_flight.pop_front() else {
             return Ok(());
-        }
-        self.in_flight_count -= 1;
+        };
         let connection = &mut self.connection;
-        let oldest = connection.correlation_id.wrapping_sub(self.in_flight_count);
-        let mut body = connection.receive(oldest, ProduceResponse::header_version(self.version))?;
+        let mut body = connection.receive(oldest)?;
         let response = ProduceResponse::decode(&mut body, self.version)
             .map_err(|error| connection.malformed(error.to_string()))?;
         self.is_throttled |= response.throttle_time_ms > 0;
@@ -101,7 +99,7 @@ impl ProducePipeline {
     /// # Errors
     /// See [`ClientError`].
     pub fn flush(&mut self) -> Result<(), ClientError> {
-        assert_eq!(self.in_flight_count, 0, "responses are outstanding");
+        assert!(self.in_flight.is_empty(), "responses are outstanding");
         if self.acks == Acks::None {
             self.connection.overview(false)?;
         }
