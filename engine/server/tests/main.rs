@@ -10,6 +10,7 @@ mod failing_disk;
 mod golden;
 mod groups;
 mod kafka_state;
+mod links;
 mod memory_card;
 mod metrics;
 mod mqtt_mapping;

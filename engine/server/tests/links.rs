@@ -1,0 +1,3 @@
+//! Links between two clusters.
+
+mod push;
