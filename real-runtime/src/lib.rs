@@ -23,6 +23,6 @@ pub mod tls;
 pub use disk::{OpenError, RealDisk, RealFile};
 #[cfg(feature = "rocksdb")]
 pub use kv::RealKv;
-pub use net::{RealListener, RealNet};
+pub use net::{RealListener, RealNet, connect_external};
 pub use poll::LongestPolls;
 pub use runtime::RealRuntime;

@@ -69,6 +69,32 @@ impl NetBackend for RealNet {
     }
 }
 
+/// Connects without TLS to a system outside the cluster. `limit` is that of [`NetBackend::connect`].
+///
+/// # Errors
+/// [`NetError::Exhausted`] if such connections have used up their file descriptors. Others: see
+/// [`NetError`].
+pub async fn connect_external(addr: &str, limit: Duration) -> Result<(Reader, Writer), NetError> {
+    let opened = async |stream| {
+        let counted = count_external(&stream)?;
+        Ok(plain_halves(stream, Some(Arc::new(counted))))
+    };
+    open(addr, limit, opened).await
+}
+
+/// Admits a connection of a bridge or a link. Another cluster decides how many brokers a link connects
+/// to, so these get at most half as many descriptors as clients, and none of the reserve.
+pub(crate) fn count_external(stream: &TcpStream) -> Result<Counted, NetError> {
+    static OPEN: OnceLock<Load> = OnceLock::new();
+    let open = OPEN.get_or_init(Load::default);
+    let others = open.fetch_add(1, Ordering::Relaxed) as u64;
+    let counted = Counted(Arc::clone(open));
+    if others >= BUDGET.connections / 2 || takes_reserve(stream) {
+        return Err(NetError::Exhausted);
+    }
+    Ok(counted)
+}
+
 impl RealNet {
     /// Listens on every address that `addr` resolves to, such as both addresses of `localhost`.
     /// Otherwise another broker could bind one of them and receive some of the clients.

@@ -5,9 +5,9 @@ use std::io::Read;
 use std::time::Duration;
 
 use highwater_metadata::bridges::BridgeDefinition;
-use highwater_real_runtime::RealNet;
+use highwater_real_runtime::connect_external;
 use highwater_real_runtime::tls::{self, TlsClient};
-use highwater_runtime::{NetBackend, NetError, NetFuture, Reader, Writer};
+use highwater_runtime::{NetError, NetFuture, Reader, Writer};
 use highwater_server::{BridgeDialer, Dialed, Dialer};
 use highwater_truststore::Truststore;
 use highwater_types::{LinkTls, Secret};
@@ -108,7 +108,7 @@ async fn connect(
 ) -> Result<(Reader, Writer), NetError> {
     match tls {
         Some(tls) => tls.connect(address, limit).await,
-        None => RealNet::default().connect(address, limit).await,
+        None => connect_external(address, limit).await,
     }
 }
 

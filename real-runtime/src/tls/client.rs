@@ -80,8 +80,10 @@ impl TlsClient {
     /// [`NetError`].
     pub async fn connect(&self, addr: &str, limit: Duration) -> Result<(Reader, Writer), NetError> {
         let opened = async |socket| {
-            let session = self.session(host_of(addr))?;
-            handshake(session, socket).await.map(crate::net::tls_halves)
+            let counted = crate::net::count_external(&socket)?;
+            let stream = TlsStream::new(socket, self.session(host_of(addr))?, Some(counted));
+            stream.handshake(&mut drop).await?;
+            Ok(crate::net::tls_halves(stream))
         };
         crate::net::open(addr, limit, opened).await
     }
