@@ -1,10 +1,12 @@
 //! What a Kafka client sends: requests, record batches, the consumer protocol, settings and
-//! regular expressions.
+//! regular expressions. Also the responses that a link reads from another cluster.
 
 use bytes::{Bytes, BytesMut};
+use highwater_kafka_client::Cluster;
 use highwater_metadata::settings::{self, SettingsLimits};
 use highwater_protocol_kafka::batch::{self, Limits, Scratch, Timestamps};
-use highwater_protocol_kafka::message::{RequestHeader, decode_request, guard};
+use highwater_protocol_kafka::message::protocol::{HeaderVersion, Request};
+use highwater_protocol_kafka::message::{RequestHeader, decode_request, guard, messages};
 use highwater_record::StoredBatch;
 use highwater_types::{LeaderEpoch, Offset, Position};
 
@@ -19,6 +21,7 @@ pub const DECODERS: &[Decoder] = &[
     // A compiled regular expression may take 10 MiB.
     Decoder::new("setting", setting).with_mib(48),
     Decoder::new("pattern", crate::pattern::check).with_mib(48),
+    Decoder::new("kafka-response", response).with_mib(16),
 ];
 
 const LIMITS: Limits = Limits {
@@ -43,6 +46,52 @@ fn request(input: &[u8]) -> bool {
     decoded
         .inspect(|(header, _)| assert_eq!(header.client_id, client_id))
         .is_ok()
+}
+
+/// An API key and a version of one byte each, and a response without its length prefix.
+fn response(input: &[u8]) -> bool {
+    let [key, version, frame @ ..] = input else {
+        return false;
+    };
+    let (key, version) = (i16::from(*key), i16::from(*version));
+    if !guard::response_versions(key).is_some_and(|known| known.contains(&version)) {
+        return false;
+    }
+    if key == messages::MetadataRequest::KEY {
+        let response = decode_response::<messages::MetadataRequest>(version, frame);
+        return response.is_some_and(|response| Cluster::read(&response).validated().is_ok());
+    }
+    macro_rules! decode {
+        ($($request:ident),*) => {$(
+            if key == messages::$request::KEY {
+                return decode_response::<messages::$request>(version, frame).is_some();
+            }
+        )*};
+    }
+    decode!(
+        ApiVersionsRequest,
+        SaslHandshakeRequest,
+        SaslAuthenticateRequest,
+        ProduceRequest,
+        InitProducerIdRequest,
+        CreateTopicsRequest,
+        FetchRequest,
+        ListOffsetsRequest,
+        OffsetForLeaderEpochRequest,
+        DescribeConfigsRequest,
+        FindCoordinatorRequest,
+        ListGroupsRequest,
+        DescribeGroupsRequest,
+        ConsumerGroupDescribeRequest,
+        OffsetFetchRequest
+    );
+    unreachable!("add the response of API {key} here")
+}
+
+fn decode_response<Q: Request>(version: i16, frame: &[u8]) -> Option<Q::Response> {
+    let header_version = Q::Response::header_version(version);
+    let (_, body) = guard::split_response(&Bytes::copy_from_slice(frame), header_version).ok()?;
+    guard::decode_response::<Q>(version, body, usize::MAX).ok()
 }
 
 /// If the batch is accepted, consumers and subscribers must be served its records.

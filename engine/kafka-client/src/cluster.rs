@@ -102,7 +102,10 @@ impl Cluster {
 
     /// Omits the brokers and topics whose names are impossible. A topic with missing or repeated
     /// partitions gets LEADER_NOT_AVAILABLE and no partitions, so that the others remain usable.
-    pub(crate) fn validated(mut self) -> Result<Self, SessionError> {
+    ///
+    /// # Errors
+    /// [`SessionError::Malformed`] if the cluster id is impossible.
+    pub fn validated(mut self) -> Result<Self, SessionError> {
         let is_name = |text: &str| text.len() <= NAME_BYTES_MAX && !text.contains(char::is_control);
         if !self.id.as_deref().is_none_or(is_name) {
             return Err(SessionError::Malformed("an invalid cluster id".to_owned()));

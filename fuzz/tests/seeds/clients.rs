@@ -5,6 +5,7 @@ use highwater_fuzz::mqtt::{JWKS, VERSIONS, credential};
 use highwater_metadata::settings;
 use highwater_protocol_kafka::batch::{self, Codec, WireHeader};
 use highwater_protocol_kafka::message::api::APIS;
+use highwater_protocol_kafka::message::guard::response_apis;
 use highwater_protocol_kafka::message::guard::sample::{Sample, put_header};
 use highwater_protocol_mqtt::*;
 use highwater_sasl::{ClientFirst, ScramClient, ScramHash, bearer_message, plain_message};
@@ -24,6 +25,7 @@ pub const PROPERTIES: Properties<'_> = Properties::from_encoded(
 
 pub fn add(seeds: &mut Seeds) {
     kafka(seeds);
+    kafka_responses(seeds);
     mqtt(seeds);
     transports(seeds);
     logins(seeds);
@@ -49,6 +51,24 @@ pub fn connect(version: Version) -> Packet<'static> {
         username: Some("u"),
         password: Some(b"p"),
     })
+}
+
+fn kafka_responses(seeds: &mut Seeds) {
+    let mut random = highwater_sim_runtime::stream(1, "responses");
+    let mut draw = || highwater_sim_runtime::between(&mut random, 0, u64::MAX - 1);
+    let words = ["name".to_owned()];
+    for (key, versions) in response_apis() {
+        for version in versions {
+            let mut sample = Sample::new(&mut draw);
+            (sample.words, sample.unknown_tags) = (&words, true);
+            let header = vec![0; 4 + key.response_header_version(version) as usize];
+            let body = sample.response_body(key, version);
+            seeds.add(
+                "kafka-response",
+                [&[key as u8, version as u8][..], &header, &body].concat(),
+            );
+        }
+    }
 }
 
 fn kafka(seeds: &mut Seeds) {
