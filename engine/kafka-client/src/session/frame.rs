@@ -4,6 +4,7 @@ use std::any::Any;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::guard::split_response;
+use kafka_protocol::messages::produce_request::TopicProduceData;
 use kafka_protocol::messages::{ProduceRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 
@@ -70,7 +71,7 @@ pub fn encode_request<Q: Request + 'static>(
         .map_err(unencodable)?;
     let produce = (request as &dyn Any).downcast_ref::<ProduceRequest>();
     let mut parts = Vec::new();
-    if let Some(produce) = produce.filter(|_| (3..=12).contains(&version)) {
+    if let Some(produce) = produce.filter(|produce| ProduceWriter::supports(produce, version)) {
         let mut writer = ProduceWriter {
             out: &mut out,
             parts: &mut parts,
@@ -100,6 +101,17 @@ struct ProduceWriter<'a> {
 }
 
 impl ProduceWriter<'_> {
+    fn supports(request: &ProduceRequest, version: i16) -> bool {
+        let is_untagged = |topic: &TopicProduceData| {
+            let mut partitions = topic.partition_data.iter();
+            topic.unknown_tagged_fields.is_empty()
+                && partitions.all(|partition| partition.unknown_tagged_fields.is_empty())
+        };
+        (3..=12).contains(&version)
+            && request.unknown_tagged_fields.is_empty()
+            && request.topic_data.iter().all(is_untagged)
+    }
+
     fn request(&mut self, request: &ProduceRequest) {
         self.string(request.transactional_id.as_ref().map(|id| id.as_str()));
         self.out.put_i16(request.acks);

@@ -1,1 +1,0 @@
-//! Tests of the client against scripted brokers, in virtual time.
