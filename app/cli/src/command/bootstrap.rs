@@ -60,9 +60,14 @@ impl Addresses {
         self
     }
 
+    /// Whether an address has a prefix that stands for TLS.
+    pub(super) fn needs_tls(&self) -> bool {
+        self.0.iter().any(|address| address.needs_tls)
+    }
+
     /// Rejects a TLS prefix without TLS, before any credentials are sent in plaintext.
     pub(super) fn check_protocol(&self, login: &Login) -> Result<(), Failure> {
-        if login.tls.is_none() && self.0.iter().any(|address| address.needs_tls) {
+        if login.tls.is_none() && self.needs_tls() {
             return Err(Failure::usage(
                 "the prefix of the address stands for TLS. Add --tls or --ca FILE.",
             ));

@@ -22,7 +22,7 @@ pub(super) struct LoginArgs {
     /// Addresses and credentials as properties of Kafka's Java clients or of librdkafka.
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     #[arg(env = CLIENT_CONFIG, hide_env_values = true)]
-    client_config: Option<PathBuf>,
+    pub(super) client_config: Option<PathBuf>,
     /// Use TLS and trust the system's root certificates.
     #[arg(long, help_heading = HEADING)]
     tls: bool,

@@ -27,6 +27,7 @@ mod import;
 mod interrupt;
 pub mod jsonl;
 mod lines;
+mod link;
 pub mod log;
 mod login_args;
 mod man;
@@ -117,6 +118,9 @@ enum Command {
     /// Add, list and remove bridges to other MQTT brokers.
     #[command(subcommand)]
     Bridge(bridge::BridgeCommand),
+    /// Push topics to another Kafka cluster, or mirror its topics and groups.
+    #[command(subcommand)]
+    Link(link::LinkCommand),
     /// List, describe and delete stored MQTT sessions.
     #[command(subcommand)]
     Session(session::SessionCommand),
@@ -250,6 +254,7 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Sub(args) => subscribe::run(args),
         Command::Map(command) => map::run(command),
         Command::Bridge(command) => bridge::run(&command),
+        Command::Link(command) => link::run(&command),
         Command::Session(command) => session::run(command),
         Command::Client(command) => client::run(command),
         Command::Group(command) => group::run(command),

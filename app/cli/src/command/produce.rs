@@ -88,12 +88,24 @@ pub struct ProduceArgs {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Compression {
+pub(super) enum Compression {
     None,
     Gzip,
     Snappy,
     Lz4,
     Zstd,
+}
+
+impl Compression {
+    pub(super) fn codec(self) -> Codec {
+        match self {
+            Self::None => Codec::None,
+            Self::Gzip => Codec::Gzip,
+            Self::Snappy => Codec::Snappy,
+            Self::Lz4 => Codec::Lz4,
+            Self::Zstd => Codec::Zstd,
+        }
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -258,13 +270,7 @@ impl Session<'_> {
             let found = client.topic(args.topic.name(), false);
             let is_missing = found.is_err_and(|error| error.is_unknown_topic());
             let acks = args.acks.into();
-            let codec = match args.compression {
-                Compression::None => Codec::None,
-                Compression::Gzip => Codec::Gzip,
-                Compression::Snappy => Codec::Snappy,
-                Compression::Lz4 => Codec::Lz4,
-                Compression::Zstd => Codec::Zstd,
-            };
+            let codec = args.compression.codec();
             let limit = Duration::from_secs(args.delivery_timeout);
             let producer =
                 Producer::new(client, args.topic.name(), acks, codec, limit).map_err(|error| {

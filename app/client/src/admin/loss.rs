@@ -5,6 +5,7 @@
 
 mod broker_levels;
 mod cluster;
+pub mod links;
 mod retention;
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,7 @@
 
 pub mod acl;
 pub mod bridges;
+pub mod links;
 pub mod loss;
 pub mod mapping;
 pub mod quota;

@@ -18,6 +18,7 @@ mod fetch;
 mod group_list;
 mod groups;
 mod in_process;
+mod links;
 mod member;
 mod private_api;
 mod probe;

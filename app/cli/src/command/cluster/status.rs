@@ -67,11 +67,18 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
         Status::Warning
     };
     let problem = |it: &Snapshot| {
-        // A rolling restart need not wait for remote MQTT brokers, the login hook or absent devices.
+        // A rolling restart need not wait for bridges, links, the login hook or absent devices.
         let is_external = |code: &str| {
             args.wait.is_some()
                 && !args.strict
-                && ["bridge_down", "login_hook_failing", "mqtt_backlog_at_risk"].contains(&code)
+                && [
+                    "bridge_down",
+                    "link_down",
+                    "link_blocked",
+                    "login_hook_failing",
+                    "mqtt_backlog_at_risk",
+                ]
+                .contains(&code)
         };
         if it
             .health

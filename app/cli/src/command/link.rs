@@ -1,0 +1,101 @@
+//! `highwater link`: copies topics to or from another Kafka cluster.
+
+mod add;
+mod promote;
+mod skip;
+mod status;
+
+use std::io::Write;
+
+use clap::{Args, Subcommand};
+use highwater_client::admin::loss;
+use highwater_client::kafka::Client;
+use highwater_metadata::links::LinkError;
+use highwater_protocol_admin::links::LinkStatus;
+
+use super::confirm::LossArgs;
+use super::failure::Failure;
+use super::{Bootstrap, terminal};
+
+const EXAMPLES: &str = "\
+Examples:
+  highwater link add hq --to kafka.example.com:9093 --topics mqtt.messages --client-config hq.properties
+  highwater link add old --from kafka-1:9092 --topics '*' --groups '*'
+  highwater link status
+  highwater link promote old
+
+docs/users/links.md is the guide.";
+
+const REMOVE_EXAMPLES: &str = "\
+Examples:
+  highwater link remove hq --dry-run
+  highwater link remove hq
+
+The command shows what is not copied yet, and asks first. It deletes no topic. The topics of a pull
+link become writable as they are; `highwater link promote` completes them first.";
+
+/// The `link` subcommands.
+#[derive(Subcommand)]
+#[command(after_help = EXAMPLES)]
+pub(super) enum LinkCommand {
+    /// Add a link, or change one.
+    #[command(after_help = add::EXAMPLES)]
+    #[command(mut_arg("client_config", add::rename_local_config))]
+    #[command(mut_arg("bootstrap", add::explain_bootstrap))]
+    Add(Box<add::AddArgs>),
+    /// Show the state, the lag and the problems of all links, or the details of one.
+    #[command(after_help = status::EXAMPLES, aliases = ["list", "ls", "describe"])]
+    Status(status::StatusArgs),
+    /// Complete the topics of a pull link, make them writable, and remove the link.
+    #[command(after_help = promote::EXAMPLES)]
+    Promote(promote::PromoteArgs),
+    /// Make a push link skip a record that the other cluster rejects.
+    #[command(after_help = skip::EXAMPLES)]
+    Skip(skip::SkipArgs),
+    /// Remove a link, and abandon what it has not copied.
+    #[command(after_help = REMOVE_EXAMPLES, alias = "delete")]
+    Remove(EditArgs),
+}
+
+#[derive(Args)]
+pub(super) struct EditArgs {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+    /// The name of the link.
+    name: String,
+    #[command(flatten)]
+    loss: LossArgs,
+}
+
+pub(super) fn run(command: &LinkCommand) -> Result<(), Failure> {
+    match command {
+        LinkCommand::Add(args) => add::run(args),
+        LinkCommand::Status(args) => status::run(args),
+        LinkCommand::Promote(args) => promote::run(args),
+        LinkCommand::Skip(args) => skip::run(args),
+        LinkCommand::Remove(args) => {
+            let mut client = args.bootstrap.connect()?;
+            let status = existing(&mut client, &args.name)?;
+            if args.remove(&mut client, &status)? {
+                writeln!(terminal::stdout(), "removed link {:?}", args.name)?;
+            }
+            Ok(())
+        }
+    }
+}
+
+impl EditArgs {
+    /// Says what is abandoned, and removes the link if the user agrees. Returns false after a dry run.
+    fn remove(&self, client: &mut Client, status: &LinkStatus) -> Result<bool, Failure> {
+        let is_accepted = self.loss.review(&loss::links::of_removal(status))?;
+        if is_accepted {
+            client.remove_link(&self.name)?;
+        }
+        Ok(is_accepted)
+    }
+}
+
+fn existing(client: &mut Client, name: &str) -> Result<LinkStatus, Failure> {
+    let unknown = || Failure::failed(LinkError::Unknown(name.to_owned()).to_string());
+    client.link(name)?.ok_or_else(unknown)
+}

@@ -1,0 +1,256 @@
+//! `highwater link add`: builds a definition, and keeps the credentials of the two clusters apart.
+
+use std::fs;
+use std::io::Write;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use clap::{Arg, ArgGroup, Args};
+use highwater_client::admin::loss;
+use highwater_client::kafka::Client;
+use highwater_client::login::{ClientConfig, host};
+use highwater_metadata::links::{LinkError, check_definition};
+use highwater_protocol_admin::links::AddLink;
+use highwater_types::{LinkDefinition, LinkDirection, LinkLogin, NamePatterns};
+
+use super::EditArgs;
+use crate::command::bootstrap::{self, Addresses};
+use crate::command::failure::Failure;
+use crate::command::produce::Compression;
+use crate::command::{output, terminal};
+use crate::units::ByteRate;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  highwater link add hq --to kafka.example.com:9093 --topics mqtt.messages --client-config hq.properties
+  highwater link add hq --to kafka-1:9092 --topics 'orders,logs.*' --prefix site7. --rate 100KB
+  highwater link add old --from kafka-1:9092 --topics '*,!tmp.*' --groups '*'
+  highwater link add old --from kafka-2:9092 --topics '*' --groups '*' --replace
+
+In a list, * stands for any text, and ! before an entry excludes it. Internal topics are never copied.
+
+In this command, --client-config is for the other cluster. HIGHWATER_CLIENT_CONFIG and the options under
+Login are for this cluster, and are never sent to the other one.
+
+--replace keeps the link's positions and replaces all its options, so repeat those that should stay.";
+
+const PUSH: &str = "With --to";
+const PULL: &str = "With --from";
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("direction").required(true)))]
+pub(in crate::command) struct AddArgs {
+    /// Push: send the records of this cluster to these brokers.
+    #[arg(long, value_name = "HOST:PORT", group = "direction", value_parser = bootstrap::parse)]
+    to: Option<Addresses>,
+    /// Pull: mirror the topics of these brokers here, read-only and with equal offsets.
+    #[arg(long, value_name = "HOST:PORT", group = "direction", value_parser = bootstrap::parse)]
+    from: Option<Addresses>,
+    /// The topics to copy, with commas. MQTT messages are in mqtt.messages.
+    #[arg(long, value_name = "LIST")]
+    topics: String,
+    /// The TLS and SASL settings for the other cluster, as Kafka or librdkafka properties.
+    #[arg(long = "client-config", value_name = "FILE")]
+    remote_config: Option<PathBuf>,
+    /// The most bytes per second that the link transfers, such as 10MB.
+    #[arg(long)]
+    rate: Option<ByteRate>,
+    /// Replace the options of an existing link with this name.
+    #[arg(long)]
+    replace: bool,
+    /// Put this before the names of the topics in the other cluster.
+    #[arg(long, conflicts_with = "from", help_heading = PUSH)]
+    prefix: Option<String>,
+    /// Compression codec.
+    #[arg(long, value_enum, default_value = "lz4", conflicts_with = "from", help_heading = PUSH)]
+    compression: Compression,
+    /// The consumer groups whose offsets to copy, with commas [default: none].
+    #[arg(long, value_name = "LIST", conflicts_with = "to", help_heading = PULL)]
+    groups: Option<String>,
+    /// Copy a topic's settings only when it is created, so that they can be changed here.
+    #[arg(long, conflicts_with = "to", help_heading = PULL)]
+    keep_settings: bool,
+    /// Do not delete records when the source does. The topic's retention here still applies.
+    #[arg(long, conflicts_with = "to", help_heading = PULL)]
+    keep_records: bool,
+    #[command(flatten)]
+    edit: EditArgs,
+}
+
+/// Frees the name `--client-config` for the other cluster's file.
+pub(super) fn rename_local_config(arg: Arg) -> Arg {
+    arg.long("local-client-config")
+        .help("Addresses and credentials for this cluster; --client-config in other commands")
+}
+
+pub(super) fn explain_bootstrap(arg: Arg) -> Arg {
+    arg.help(
+        "Comma-separated bootstrap brokers of this cluster [default: from --local-client-config, or \
+         127.0.0.1:9092]",
+    )
+}
+
+pub(super) fn run(args: &AddArgs) -> Result<(), Failure> {
+    let definition = args.definition()?;
+    check_definition(&definition).map_err(|error| Failure::usage(error.to_string()))?;
+    let (addresses, login) = args.edit.bootstrap.resolve()?;
+    let local = addresses.list();
+    let mut client = Client::connect(&local, &login)?;
+    let losses = match client.link(&definition.name)? {
+        None => Vec::new(),
+        Some(_) if !args.replace => return Err(failed(&LinkError::Exists(definition.name))),
+        Some(old) => {
+            args.check_replacement(&old.definition, &definition)?;
+            loss::links::of_replacement(&old, &definition)
+        }
+    };
+    warn_of_plaintext(&definition, login.tls.is_none() && !are_loopback(&local));
+    if !args.edit.loss.review(&losses)? {
+        return Ok(());
+    }
+    let request = AddLink {
+        definition,
+        replaces: args.replace,
+    };
+    let added = client.add_link(&request)?;
+    writeln!(terminal::stdout(), "saved link {:?}", args.edit.name)?;
+    if let Some(failure) = added.failure {
+        output::note(&format!(
+            "warning: the other cluster is not reachable: {}. The link keeps trying; see `highwater \
+             link status`.",
+            failure.trim_end_matches('.')
+        ));
+    }
+    explain_scope(&mut client, &request.definition);
+    Ok(())
+}
+
+impl AddArgs {
+    fn definition(&self) -> Result<LinkDefinition, Failure> {
+        let addresses = self.to.as_ref().or(self.from.as_ref());
+        let addresses = addresses.expect("one of them is required");
+        let login = match &self.remote_config {
+            Some(path) => self.remote_login(path, addresses)?,
+            None => LinkLogin::default(),
+        };
+        if addresses.needs_tls() && login.tls.is_none() {
+            return Err(Failure::usage(
+                "the prefix of the address stands for TLS. Add --client-config with a file that has \
+                 security.protocol=SSL or SASL_SSL.",
+            ));
+        }
+        let direction = if self.to.is_some() {
+            LinkDirection::Push {
+                prefix: self.prefix.clone().unwrap_or_default(),
+                codec: self.compression.codec().wire() as u8,
+            }
+        } else {
+            LinkDirection::Pull {
+                groups: NamePatterns::parse(self.groups.as_deref().unwrap_or_default()),
+                follows_settings: !self.keep_settings,
+                follows_deletions: !self.keep_records,
+            }
+        };
+        Ok(LinkDefinition {
+            name: self.edit.name.clone(),
+            bootstrap: addresses.list(),
+            topics: NamePatterns::parse(&self.topics),
+            direction,
+            bytes_per_s_max: self.rate.map(|rate| rate.0),
+            login,
+        })
+    }
+
+    /// Reads the file for the cluster at `addresses`, unless it seems to be meant for another one.
+    fn remote_login(&self, path: &Path, addresses: &Addresses) -> Result<LinkLogin, Failure> {
+        const HINT: &str = "In `link add`, --client-config has the credentials that are sent to the \
+                            other cluster, and --local-client-config those for this one.";
+        let config = ClientConfig::read(path)?;
+        let local = self.edit.bootstrap.login.client_config.as_deref();
+        let resolved = |path: &Path| fs::canonicalize(path).ok();
+        if local
+            .and_then(resolved)
+            .is_some_and(|local| Some(local) == resolved(path))
+        {
+            return Err(Failure::usage(format!(
+                "{} is the client configuration of this cluster. {HINT}",
+                path.display()
+            )));
+        }
+        if config.bootstrap.is_some() {
+            let (named, given) = (Addresses::configured(&config)?.list(), addresses.list());
+            if !given.iter().any(|address| named.contains(address)) {
+                return Err(Failure::usage(format!(
+                    "{} is for {}, not for {}. {HINT} If it is the right file, remove its \
+                     bootstrap.servers.",
+                    path.display(),
+                    named.join(","),
+                    given.join(",")
+                )));
+            }
+        }
+        Ok(config.link_login()?)
+    }
+
+    fn check_replacement(&self, old: &LinkDefinition, new: &LinkDefinition) -> Result<(), Failure> {
+        if old.is_push() != new.is_push() {
+            return Err(failed(&LinkError::Immutable("the direction")));
+        }
+        if self.remote_config.is_none() && old.login != LinkLogin::default() {
+            return Err(Failure::usage(format!(
+                "link {:?} uses TLS or a login, which --replace does not keep. Pass its \
+                 --client-config again. To turn both off, pass a file with \
+                 security.protocol=PLAINTEXT.",
+                old.name
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn failed(error: &LinkError) -> Failure {
+    Failure::failed(error.to_string())
+}
+
+fn are_loopback(addresses: &[String]) -> bool {
+    addresses
+        .iter()
+        .map(|address| host(address))
+        .all(|host| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
+}
+
+/// `is_local_exposed` says whether the connection to this cluster crosses a network without TLS.
+fn warn_of_plaintext(definition: &LinkDefinition, is_local_exposed: bool) {
+    let LinkLogin { tls, sasl } = &definition.login;
+    if is_local_exposed && (sasl.is_some() || tls.as_ref().is_some_and(|tls| tls.key.is_some())) {
+        output::note(
+            "warning: the link's credentials are sent to this cluster unencrypted. Use a listener with \
+             TLS, or run the command on a broker's machine.",
+        );
+    }
+    let is_plain = sasl.as_ref().is_some_and(|sasl| sasl.mechanism == "PLAIN");
+    if is_plain && tls.is_none() && !are_loopback(&definition.bootstrap) {
+        output::note(
+            "warning: with PLAIN and without TLS, the link sends its password unencrypted. Use \
+             security.protocol=SASL_SSL.",
+        );
+    }
+}
+
+/// Says what the link does not copy.
+fn explain_scope(client: &mut Client, definition: &LinkDefinition) {
+    if let LinkDirection::Pull { groups, .. } = &definition.direction {
+        output::note("Users, ACLs, quotas and stored MQTT sessions are not copied.");
+        if groups.including().next().is_none() {
+            output::note("No group offsets are copied. For those, add --groups '*' --replace.");
+        }
+    } else if let Ok(Some(link)) = client.link(&definition.name)
+        && link.partition_count == 0
+        && !link.is_restricted
+    {
+        output::note(
+            "warning: --topics selects no topic that can be pushed now. Topics are sent once they \
+             exist, unless they are mirrored.",
+        );
+    }
+}

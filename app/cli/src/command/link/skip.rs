@@ -1,0 +1,84 @@
+//! `highwater link skip`: continues a pushed partition after a record that the other cluster rejects.
+
+use std::io::Write;
+
+use clap::Args;
+use highwater_protocol_admin::link_summary::Subject;
+use highwater_protocol_admin::links::SkipLinkRecord;
+
+use super::EditArgs;
+use crate::command::failure::Failure;
+use crate::command::terminal;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  highwater link skip hq --dry-run          the rejected records, and why
+  highwater link skip hq mqtt.messages-3
+
+The command skips one record in each partition, and asks first. The record stays in this cluster. If you
+correct the other cluster instead, such as its max.message.bytes, the link continues by itself.";
+
+#[derive(Args)]
+pub(in crate::command) struct SkipArgs {
+    #[command(flatten)]
+    edit: EditArgs,
+    /// The stopped partition [default: all that have stopped at a rejected record].
+    #[arg(value_name = "TOPIC-PARTITION")]
+    partition: Option<String>,
+}
+
+pub(super) fn run(args: &SkipArgs) -> Result<(), Failure> {
+    let name = &args.edit.name;
+    let mut client = args.edit.bootstrap.connect()?;
+    let status = super::existing(&mut client, name)?;
+    let (mut requests, mut losses) = (Vec::new(), Vec::new());
+    for (subject, problem) in status.summary().problems {
+        if let (Subject::Partition(topic, partition), Some(offset)) =
+            (subject, problem.rejected_offset)
+            && args
+                .partition
+                .as_ref()
+                .is_none_or(|chosen| *chosen == subject.to_string())
+        {
+            losses.push(format!(
+                "{subject}: the record at offset {offset} is never sent.\n  Cause: {}\n  To read it: \
+                 highwater consume {topic} -p {partition} --offset {offset} -n 1 -o jsonl",
+                terminal::printable(&problem.message)
+            ));
+            requests.push(SkipLinkRecord {
+                name: name.clone(),
+                topic: topic.to_owned(),
+                partition,
+                offset,
+            });
+        }
+    }
+    if requests.is_empty() {
+        let which = args
+            .partition
+            .as_ref()
+            .map_or("no partition has".to_owned(), |chosen| {
+                format!("{chosen} has not")
+            });
+        return Err(Failure::failed(format!(
+            "{which} stopped at a rejected record. `highwater link status {name}` shows the link's \
+             problems."
+        )));
+    }
+    if args.edit.loss.review(&losses)? {
+        for request in &requests {
+            client.skip_link_record(request)?;
+            let SkipLinkRecord {
+                topic,
+                partition,
+                offset,
+                ..
+            } = request;
+            writeln!(
+                terminal::stdout(),
+                "skipped offset {offset} of {topic}-{partition}"
+            )?;
+        }
+    }
+    Ok(())
+}
