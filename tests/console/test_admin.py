@@ -220,6 +220,26 @@ def test_a_change_of_one_rule_or_bridge_keeps_the_others(tab, brokers):
         assert json.loads(brokers.run("config", "get", "mqtt.bridges", "-o", "json"))[0]["value"] == rest
 
 
+def test_a_link_shows_its_lag_and_its_problem_but_not_its_password(tab, brokers):
+    config = brokers.directory / "hq.properties"
+    config.write_text("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=site\nsasl.password=hunter2\n")
+    brokers.run("topic", "create", "pushed", "-p", 1, "-r", 3)
+    brokers.produce("pushed", [{"value": "x"}] * 7, 0)
+    brokers.run("link", "add", "hq", "--to", "127.0.0.1:1", "--topics", "pushed", "--client-config", config)
+    admin = basic("admin", admin_password(brokers))
+    tab.until("0", lambda _: brokers.api("admin/links", headers=admin)[1]["links"][0]["lag_records"] == 7)
+    tab.go("/links")
+    tab.rows(lambda rows: [row[:3] for row in rows] == [["hq", "Failing", "7"]])
+    tab.sees("127.0.0.1:1", within=".notice")
+    tab.save("admin-links")
+    tab.resize(390, 844)
+    tab.save("admin-links-narrow")
+    assert tab.evaluate("document.documentElement.scrollWidth") <= 390
+    tab.resize(1440, 900)
+    assert "hunter2" not in json.dumps(brokers.api("admin/links", headers=admin))
+    brokers.run("link", "remove", "hq", "--yes")
+
+
 def test_a_change_through_any_broker_is_audited_once_as_http(tab, brokers):
     admin, mallory = basic("admin", admin_password(brokers)), basic("mallory", "mallory")
     # Two of the brokers forward to the controller, and two to the group's coordinator.
@@ -240,7 +260,7 @@ def test_a_change_through_any_broker_is_audited_once_as_http(tab, brokers):
 
 def test_every_operation_needs_a_login_and_an_acl(tab, brokers):
     acl = {"permission": "allow", "user": "mallory", "operation": "all", "resource": "cluster", "host": "*"}
-    reads = ["clients", "users", "acls", "quotas", "rules", "bridges", "groups/reset-plan?group=g&topic=events&to=end"]
+    reads = ["clients", "users", "acls", "quotas", "rules", "bridges", "links", "groups/reset-plan?group=g&topic=events&to=end"]
     mallory = basic("mallory", "mallory")
     assert brokers.api("history", headers=mallory) == (200, {"samples": []})
 

@@ -12,6 +12,7 @@ PAGES = [
     ("clients", "/clients", {}, ["No client is connected"]),
     ("rules", "/mqtt/rules", {}, ["any other name", "mqtt.messages"]),
     ("bridges", "/mqtt/bridges", {}, ["No bridges"]),
+    ("links", "/links", {}, ["No links", "highwater link add"]),
     ("users", "/users", {}, ["No users"]),
     ("acls", "/acls", {}, ["Authorization is off"]),
     ("quotas", "/quotas", {}, ["No quotas"]),

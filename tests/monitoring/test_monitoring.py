@@ -155,6 +155,17 @@ def check_bridge(nodes, addresses, binary, prometheus):
     return check_exposition(addresses.values())
 
 
+def check_link(nodes, addresses, binary, prometheus):
+    """A link that cannot send its backlog. Returns the metrics' types with it."""
+    run(binary, "link", "add", "hq", "--to", "127.0.0.1:1", "--topics", "backlog", "-b", nodes.bootstrap)
+    for query in (f"sum(highwater_link_lag_records) == {ABANDONED_LAG}", "max(highwater_link_lag_seconds) > 1",
+                  "min(highwater_link_connected) == 0", "rate(highwater_link_bytes_total[10s]) == 0"):
+        until(f"the query {query} has a result", lambda: prometheus.query(query))
+    until("an alert names the reason", lambda: any(
+        alert["annotations"]["summary"].startswith("/health reports link_down for broker ") for alert in prometheus.firing()))
+    return check_exposition(addresses.values())
+
+
 def check_backups(nodes, addresses, launcher, prometheus):
     """A schedule alerts until it has a store. Returns the metrics' types with a backup and a tiered topic."""
     def is_alerting(name="BackupTooOld"):
@@ -204,6 +215,7 @@ def test_prometheus_sees_the_load_and_alerts_on_an_outage(launcher):
     types |= check_outage(nodes, addresses, prometheus)
     check_paused_peer(nodes, addresses)
     types |= check_bridge(nodes, addresses, launcher.binary, prometheus)
+    types |= check_link(nodes, addresses, launcher.binary, prometheus)
     check_documentation(types)
     check_queries(prometheus, json.loads(run(launcher.binary, "generate", "dashboard")), rules)
     loaded = prometheus.api("rules")["groups"][0]["rules"]

@@ -8,6 +8,7 @@ import { bridgesPage } from "./pages/bridges.js";
 import { brokersPage } from "./pages/brokers.js";
 import { clientsPage } from "./pages/clients.js";
 import { groupPage, groupsPage } from "./pages/groups.js";
+import { linksPage } from "./pages/links.js";
 import { loginPage } from "./pages/login.js";
 import { closeMessages, closeMessagesUnlessShown, reloadMessages } from "./pages/messages.js";
 import { mqttTreePage } from "./pages/mqtt_tree.js";
@@ -39,6 +40,7 @@ const PAGES = new Map([
   ["/mqtt/tree", mqttTreePage],
   ["/clients", clientsPage],
   ["/rebalance", rebalancePage],
+  ["/links", linksPage],
   ["/mqtt/rules", rulesPage],
   ["/mqtt/bridges", bridgesPage],
   ["/users", usersPage],

@@ -48,6 +48,7 @@ export function listPage({
   noun,
   empty,
   searchDelayMs,
+  isReadOnly,
 }) {
   const found = rows?.filter((row) => matchesSearch(key(row)));
   const list = () => {
@@ -57,7 +58,7 @@ export function listPage({
   };
   const content = [
     pageHeader(title, { text, actions: rows && actions }),
-    modeNotice(),
+    !isReadOnly && modeNotice(),
     warning && notice("warn", warning),
     h(
       "section.card",

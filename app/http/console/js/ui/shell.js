@@ -38,6 +38,7 @@ const NAVIGATION = [
     [
       { path: "/topics", label: "Topics", icon: "topics" },
       { path: "/groups", label: "Consumer groups", icon: "groups" },
+      { path: "/links", label: "Links", icon: "links" },
     ],
   ],
   [

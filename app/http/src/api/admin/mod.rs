@@ -8,6 +8,7 @@
 
 mod clients;
 mod groups;
+mod links;
 mod mqtt;
 mod rebalance;
 mod security;
@@ -72,6 +73,7 @@ pub(crate) fn routes() -> Router<AppState> {
         ("bridges", get(mqtt::bridges)),
         ("bridges/set", change(mqtt::set_bridge)),
         ("bridges/delete", change(mqtt::delete_bridge)),
+        ("links", read(links::list)),
         ("rebalance", read(rebalance::status)),
         ("rebalance/plan", read(rebalance::plan)),
         ("rebalance/start", change(rebalance::start)),
