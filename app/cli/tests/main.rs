@@ -18,6 +18,7 @@ mod kafka_logs;
 mod kafka_settings;
 mod key_index;
 mod limits;
+mod links;
 mod logging;
 mod losses;
 mod mqtt;
