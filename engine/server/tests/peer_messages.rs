@@ -1,5 +1,6 @@
 //! The encoding of the requests that the front ends, the console and the command line declare.
 
+mod links;
 mod mqtt;
 mod rebalance;
 mod remote;
@@ -37,6 +38,7 @@ fn every_message_has_its_golden_bytes() {
         clients(),
         remote::all(),
         leaderships(),
+        links::all(),
     ]
     .concat()
     .concat();

@@ -1,0 +1,163 @@
+//! Samples of the requests for links to other clusters.
+
+use highwater_link::peer::*;
+use highwater_protocol_admin::links::*;
+
+use super::*;
+
+pub(super) fn all() -> Vec<Vec<Sample>> {
+    let name = || "l".to_owned();
+    let add = AddLink {
+        definition: push(),
+        replaces: true,
+    };
+    let promote = PromoteLink { name: name() };
+    let skip = SkipLinkRecord {
+        name: name(),
+        topic: "t".into(),
+        partition: 3,
+        offset: Offset(4),
+    };
+    let status = LinkStatus {
+        definition: pull(),
+        remote_cluster_id: Some("c".into()),
+        partition_count: 2,
+        is_restricted: true,
+        brokers: vec![report()],
+    };
+    let promotions = [
+        Promotion::Done {
+            topic_count: 1,
+            group_count: 2,
+            notes: vec!["n".into()],
+        },
+        Promotion::CatchingUp { lag_records: 3 },
+        Promotion::Rejected {
+            reasons: vec!["r".into()],
+        },
+    ];
+    let put = PutLink {
+        request: add.clone(),
+        remote_cluster_id: Some("c".into()),
+    };
+    let link = Link {
+        id: LinkId(5),
+        definition: pull(),
+        remote_cluster_id: None,
+    };
+    let identify = IdentifyLink {
+        link,
+        remote_cluster_id: "c".into(),
+    };
+    // `engine/metadata` has samples of the progress with all its fields.
+    let progress = StoredProgress {
+        leader_epoch: LeaderEpoch(6),
+        sequence: 7,
+        progress: LinkProgress::Push(PushProgress::default()),
+    };
+    let store = StoreLinkProgress {
+        link: LinkId(5),
+        partitions: vec![(PARTITION, progress)],
+    };
+    let ends = DescribeLinkedEnds {
+        link: LinkId(5),
+        partitions: vec![PARTITION],
+    };
+    let end = LinkedEnd {
+        start: Offset(1),
+        committed_end: Offset(2),
+        end: Offset(3),
+        knows_source: true,
+        problem: Some("p".into()),
+    };
+    vec![
+        exchange(
+            add,
+            [LinkAdded {
+                failure: Some("f".into()),
+            }],
+        ),
+        exchange(RemoveLink { name: name() }, [()]),
+        exchange(DescribeLinks { name: Some(name()) }, [vec![status]]),
+        exchange(promote.clone(), promotions.clone()),
+        exchange(skip.clone(), [()]),
+        exchange(put, [()]),
+        exchange(DeleteLink(LinkId(5)), [()]),
+        exchange(identify, [8]),
+        exchange(store, [9]),
+        exchange(DescribeLocalLinks {}, [vec![report()]]),
+        exchange(PromoteAtController(promote), promotions),
+        exchange(SkipAtLeader(skip), [()]),
+        exchange(ends, [vec![None, Some(end)]]),
+    ]
+}
+
+fn push() -> LinkDefinition {
+    LinkDefinition {
+        direction: LinkDirection::Push {
+            prefix: "p".into(),
+            codec: 3,
+        },
+        bytes_per_s_max: Some(10),
+        login: LinkLogin {
+            tls: Some(LinkTls {
+                ca: Some("a".into()),
+                certificate: Some("c".into()),
+                key: Some("k".into()),
+                verifies_host_name: true,
+            }),
+            sasl: Some(LinkSasl {
+                mechanism: "PLAIN".into(),
+                user: "u".into(),
+                password: "w".into(),
+            }),
+        },
+        ..pull()
+    }
+}
+
+fn pull() -> LinkDefinition {
+    LinkDefinition {
+        name: "l".into(),
+        bootstrap: vec!["h:1".into()],
+        topics: NamePatterns::parse("t*,!u"),
+        direction: LinkDirection::Pull {
+            groups: NamePatterns::parse("g"),
+            follows_settings: true,
+            follows_deletions: false,
+        },
+        bytes_per_s_max: None,
+        login: LinkLogin::default(),
+    }
+}
+
+fn report() -> BrokerLinkStatus {
+    let rejection = LinkProblem {
+        rejected_offset: Some(Offset(5)),
+        ..LinkProblem::lasting("m")
+    };
+    BrokerLinkStatus {
+        name: "l".into(),
+        broker: BrokerId(1),
+        failure: Some("f".into()),
+        record_count: 2,
+        wire_bytes: 3,
+        looped_count: 4,
+        partitions: vec![PartitionLinkStatus {
+            topic: "t".into(),
+            partition: 3,
+            position: Offset(5),
+            lag_records: Some(6),
+            lag_ms: 7,
+            missed_count: 8,
+            skipped_count: 9,
+            problem: Some(rejection),
+        }],
+        topic_problems: vec![("u".into(), LinkProblem::passing("p"))],
+        groups: vec![GroupLinkStatus {
+            group: "g".into(),
+            age_ms: Some(10),
+            problem: None,
+        }],
+    }
+}
