@@ -175,7 +175,10 @@ def check_import_of_peer(launcher, driver, kafka, exports):
 def check_mirror_maker(launcher, driver, kafka, workload):
     """The configuration of docs/users/migration.md copies the committed records of a topic, and its group's offset."""
     page = (HERE.parent.parent / "docs/users/migration.md").read_text()
-    settings = re.search(r"```properties\n(clusters = .*?)```", page, re.S)[1].replace("factor = 3", "factor = 1")
+    settings = re.search(r"```properties\n(clusters = .*?)```", page, re.S)[1]
+    settings += "sync.group.offsets.interval.seconds = 5\nemit.checkpoints.interval.seconds = 5\noffset.lag.max = 0\n"
+    for topic in ("", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "config.storage.", "offset.storage.", "status.storage."):
+        settings += f"{topic}replication.factor = 1\n"
     with Highwater(launcher, launcher.directory / "mirrored", WORKLOAD_SETTINGS) as broker:
         settings = settings.replace("kafka-1:9092", kafka.bootstrap).replace("highwater-1:9092", broker.address)
         # Service loading spares the scan of every class at the start.
