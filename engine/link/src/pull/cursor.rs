@@ -1,0 +1,481 @@
+//! Decides what one mirrored partition requests from the source, accepts and stores.
+
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use highwater_protocol_kafka::batch::mirror::{MirrorError, Span};
+use highwater_types::{EpochEnd, LeaderEpoch, Offset, PullProgress, PullStop, SourceEpoch, plant};
+use uuid::Uuid;
+
+use super::epochs;
+
+/// One response adds at most this many epochs, so that the history keeps those of the log's end.
+const NEW_EPOCHS_MAX: usize = epochs::ENTRIES_MAX / 4;
+
+/// Without leader epochs, a deposed leader cannot be told from a truncated log, except that it goes
+/// away. This is three times the session timeout of a Kafka broker.
+const OUT_OF_RANGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The leader of a partition at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SourceLeader {
+    pub(super) broker: i32,
+    /// Fences every request; `None` if the source has no leader epochs.
+    pub(super) epoch: Option<LeaderEpoch>,
+    /// Nil if the source has no topic ids.
+    pub(super) topic_id: Uuid,
+}
+
+/// A request to the source's leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Query {
+    /// OffsetForLeaderEpoch for this epoch.
+    EpochEnd(LeaderEpoch),
+    /// ListOffsets for the earliest offset.
+    LogStart,
+    /// Fetch from this offset.
+    Fetch(Offset),
+}
+
+/// The source's offsets in a successful Fetch response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SourceOffsets {
+    pub(super) start: Option<Offset>,
+    pub(super) last_stable: Offset,
+    pub(super) high_watermark: Offset,
+}
+
+/// What is to be appended after a Fetch response. Both ranges may be empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Accepted {
+    /// The offsets that the source has deleted.
+    pub(super) deleted: Range<Offset>,
+    /// The offsets after them, up to the end of a batch in the response.
+    pub(super) fetched: Range<Offset>,
+}
+
+/// ```text
+///  new leader, or error --> Validate --> Compare --> stopped
+///                            ^    |         |
+///        not below the start |    v         v
+///                     FindStart <-- Fetch <-+
+///                            |        ^
+///                            +-> Resume
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The leader may have lost what was copied.
+    Validate,
+    /// The leader's log is long enough, but lacks this epoch of the last copied offset. Either it has
+    /// diverged, or compaction had removed the epoch's batches before that replica got them.
+    Compare(LeaderEpoch),
+    Fetch,
+    /// The position is out of range.
+    FindStart,
+    /// The log starts here, above the position. ListOffsets names no topic id, so a Fetch confirms it.
+    Resume(Offset),
+}
+
+/// The position of one mirrored partition, during one local leader epoch.
+///
+/// # Invariants
+/// - `end <= fetched_end`; the offsets in between are accepted, and wait to be appended.
+/// - Nothing is accepted from a leader that is not validated, or after a stop.
+/// - The caller appends only what [`Cursor::may_append`] allows, so the stored progress covers the whole log.
+#[derive(Debug)]
+pub(super) struct Cursor {
+    local_epoch: LeaderEpoch,
+    /// The local log end offset, and the local leader epoch of the offset before it.
+    end: EpochEnd,
+    fetched_end: Offset,
+    /// `None` before the first contact.
+    progress: Option<PullProgress>,
+    is_stored: bool,
+    /// While the progress is not stored: the end of the offsets that the stored one covers.
+    covered_end: Offset,
+    leader: Option<SourceLeader>,
+    phase: Phase,
+    /// The request whose response is still wanted.
+    pending: Option<Query>,
+    /// From the last Fetch response; `None` until `leader` is validated and has sent one.
+    source: Option<SourceOffsets>,
+    /// Whether `leader` has confirmed the position by an epoch.
+    has_epochs: bool,
+    out_of_range_since: Option<Duration>,
+}
+
+impl Cursor {
+    /// A cursor for the leader of `local_epoch`, whose log ends at `end`.
+    pub(super) fn new(
+        local_epoch: LeaderEpoch,
+        end: EpochEnd,
+        stored: Option<PullProgress>,
+    ) -> Self {
+        let mut cursor = Self {
+            local_epoch,
+            end,
+            fetched_end: end.end_offset,
+            progress: stored,
+            is_stored: true,
+            covered_end: end.end_offset,
+            leader: None,
+            phase: Phase::Validate,
+            pending: None,
+            source: None,
+            has_epochs: false,
+            out_of_range_since: None,
+        };
+        if cursor.progress.is_none() && cursor.end() > Offset::ZERO {
+            cursor.stop(PullStop::HasOwnRecords);
+        }
+        cursor
+    }
+
+    /// The local log end offset.
+    pub(super) fn end(&self) -> Offset {
+        self.end.end_offset
+    }
+
+    /// The offset after those that were accepted.
+    pub(super) fn fetched_end(&self) -> Offset {
+        self.fetched_end
+    }
+
+    pub(super) fn leader(&self) -> Option<SourceLeader> {
+        self.leader
+    }
+
+    /// The source's offsets, if its current leader has confirmed that the local log continues its own.
+    pub(super) fn source(&self) -> Option<SourceOffsets> {
+        self.source
+    }
+
+    pub(super) fn stopped(&self) -> Option<PullStop> {
+        self.progress.as_ref()?.stop
+    }
+
+    pub(super) fn missed_count(&self) -> u64 {
+        self.progress
+            .as_ref()
+            .map_or(0, |progress| progress.missed_count)
+    }
+
+    /// The progress, if it has changed since it was stored.
+    pub(super) fn unstored(&self) -> Option<&PullProgress> {
+        self.progress.as_ref().filter(|_| !self.is_stored)
+    }
+
+    pub(super) fn on_stored(&mut self, progress: &PullProgress) {
+        self.is_stored = self.progress.as_ref() == Some(progress);
+    }
+
+    /// Whether the accepted offsets below `end` may be appended.
+    pub(super) fn may_append(&self, end: Offset) -> bool {
+        (self.is_stored || end <= self.covered_end) && self.stopped().is_none()
+    }
+
+    /// The offset below which the local log is to be deleted. The gap before the first copied record
+    /// always is.
+    pub(super) fn wanted_start(&self, follows_deletions: bool) -> Offset {
+        let Some(progress) = self
+            .progress
+            .as_ref()
+            .filter(|progress| self.is_stored && progress.stop.is_none())
+        else {
+            return Offset::ZERO;
+        };
+        let initial = Some(progress.counted_end).filter(|_| progress.missed_count == 0);
+        let source = self.source.filter(|_| follows_deletions);
+        initial
+            .max(source.and_then(|source| source.start))
+            .unwrap_or_default()
+    }
+
+    /// Whether metadata with the leader epoch `epoch` is older than what this partition has seen.
+    pub(super) fn is_stale(&self, epoch: Option<LeaderEpoch>) -> bool {
+        let stored = self
+            .progress
+            .as_ref()
+            .and_then(|progress| progress.source_leader_epoch);
+        let working = self.source.and(self.leader).and_then(|leader| leader.epoch);
+        epoch.is_some() && epoch < stored.max(working)
+    }
+
+    /// Follows metadata that is not stale. Returns whether the leader has changed.
+    pub(super) fn set_leader(&mut self, leader: Option<SourceLeader>) -> bool {
+        let leader = leader.filter(|_| self.stopped().is_none());
+        let epoch = leader.and_then(|leader| leader.epoch);
+        assert!(!self.is_stale(epoch), "the leader epoch {epoch:?} is stale");
+        let is_changed = std::mem::replace(&mut self.leader, leader) != leader;
+        if is_changed {
+            self.out_of_range_since = None;
+            self.revalidate();
+        }
+        is_changed
+    }
+
+    /// Call it after any error: the leader may have restarted, and lost records.
+    pub(super) fn revalidate(&mut self) {
+        (self.phase, self.pending, self.source) = (Phase::Validate, None, None);
+    }
+
+    /// The next request; `None` without a leader, and while a store or an append must come first.
+    pub(super) fn next_query(&mut self) -> Option<Query> {
+        let leader = self.leader?;
+        // Only what is in the log can stop the partition, or count as missed.
+        let must_drain = self.phase != Phase::Fetch && self.end() < self.fetched_end;
+        self.pending = None;
+        if !self.is_stored || must_drain {
+            return None;
+        }
+        self.pending = Some(match self.phase {
+            Phase::Validate => match self.validated_epoch().filter(|_| leader.epoch.is_some()) {
+                Some(epoch) => Query::EpochEnd(epoch),
+                None => {
+                    (self.phase, self.has_epochs) = (Phase::Fetch, false);
+                    Query::Fetch(self.end())
+                }
+            },
+            Phase::Compare(_) => Query::Fetch(Offset(self.end().0 - 1)),
+            Phase::Fetch => Query::Fetch(self.fetched_end),
+            Phase::FindStart => Query::LogStart,
+            Phase::Resume(start) => Query::Fetch(start),
+        });
+        self.pending
+    }
+
+    /// Records that no request is sent for this partition now.
+    pub(super) fn cancel_query(&mut self) {
+        self.pending = None;
+    }
+
+    /// The request to `broker` whose response is still wanted. Pass on no other response.
+    pub(super) fn pending_at(&self, broker: i32) -> Option<Query> {
+        self.leader
+            .filter(|leader| leader.broker == broker)
+            .and(self.pending)
+    }
+
+    /// Handles the response to [`Query::EpochEnd`]; `None` if the leader knows no such epoch.
+    pub(super) fn on_epoch_end(&mut self, found: Option<EpochEnd>) {
+        (self.phase, self.pending, self.has_epochs) = (Phase::Fetch, None, found.is_some());
+        let Some(EpochEnd { epoch, end_offset }) = found else {
+            return self.confirm_leader();
+        };
+        if end_offset < self.end() {
+            self.stop_truncated(epoch, end_offset);
+        } else if let Some(copied) = self.copied_epoch().filter(|copied| epoch < *copied) {
+            self.phase = Phase::Compare(copied);
+        }
+    }
+
+    /// Handles OFFSET_OUT_OF_RANGE.
+    pub(super) fn on_out_of_range(&mut self) {
+        (self.pending, self.source) = (None, None);
+        match self.phase {
+            // The source has deleted the offset that was to be compared.
+            Phase::Compare(_) => self.confirm_leader(),
+            _ => self.phase = Phase::FindStart,
+        }
+    }
+
+    /// Handles the response to [`Query::LogStart`]. Returns whether that explains why the position is
+    /// out of range; if not, pause before the next request.
+    pub(super) fn on_log_start(&mut self, start: Offset, now: Duration) -> bool {
+        if start > self.end() {
+            (self.phase, self.pending) = (Phase::Resume(start), None);
+            return true;
+        }
+        self.revalidate();
+        let since = *self.out_of_range_since.get_or_insert(now);
+        if !self.has_epochs && start < self.end() && now >= since + OUT_OF_RANGE_TIMEOUT {
+            self.stop_truncated(LeaderEpoch::MAX, start);
+        }
+        false
+    }
+
+    /// Handles a successful response to [`Query::Fetch`], which has the batches `spans`.
+    ///
+    /// # Errors
+    /// The first batch cannot be mirrored. Fetch it again later.
+    pub(super) fn on_fetched(
+        &mut self,
+        source: SourceOffsets,
+        spans: impl Iterator<Item = Result<Span, MirrorError>>,
+    ) -> Result<Accepted, MirrorError> {
+        let Some(Query::Fetch(from)) = self.pending.take() else {
+            unreachable!("no fetch is pending");
+        };
+        // Kafka reads the last stable offset before the batches, which may therefore exceed it.
+        let mut spans = spans
+            .skip_while(|span| span.as_ref().is_ok_and(|span| span.offsets.end <= from))
+            .take_while(|span| {
+                !span
+                    .as_ref()
+                    .is_ok_and(|span| span.offsets.end > source.last_stable)
+            })
+            .peekable();
+        let is_confirmed =
+            source.start.is_none_or(|start| start == from) && from <= source.high_watermark;
+        match self.phase {
+            Phase::Compare(copied) => {
+                if let Some(first) = spans.next().transpose()? {
+                    self.phase = Phase::Fetch;
+                    match first.leader_epoch.filter(|epoch| *epoch < copied) {
+                        Some(epoch) => self.stop_truncated(epoch, from),
+                        None => self.confirm_leader(),
+                    }
+                }
+                return Ok(Accepted::default());
+            }
+            Phase::Resume(_) if !is_confirmed => {
+                self.revalidate();
+                return Ok(Accepted::default());
+            }
+            Phase::Fetch | Phase::Resume(_) => {}
+            Phase::Validate | Phase::FindStart => unreachable!("these phases do not fetch"),
+        }
+        let start = source.start.map(|start| start.min(from));
+        (self.phase, self.out_of_range_since) = (Phase::Fetch, None);
+        self.source = Some(SourceOffsets { start, ..source });
+        // The deleted offsets are accepted first, and the next fetch returns the error again.
+        if from == self.fetched_end
+            && let Some(Err(error)) = spans.peek()
+        {
+            return Err(error.clone());
+        }
+        Ok(self.accept(from, spans.map_while(Result::ok)))
+    }
+
+    fn accept(&mut self, from: Offset, spans: impl Iterator<Item = Span>) -> Accepted {
+        let (deleted, mut end, mut new_epochs) = (self.fetched_end..from, from, 0);
+        let leader_epoch = self.leader.and_then(|leader| leader.epoch);
+        let mut progress = self.progress.clone().unwrap_or_else(|| PullProgress {
+            counted_end: from,
+            ..PullProgress::default()
+        });
+        if !deleted.is_empty() {
+            progress.missed_count += from.since(deleted.start.max(progress.counted_end));
+            progress.counted_end = progress.counted_end.max(from);
+        }
+        for span in spans {
+            let entry = SourceEpoch {
+                epoch: span
+                    .leader_epoch
+                    .filter(|epoch| Some(*epoch) <= leader_epoch),
+                start: end,
+                local_epoch: self.local_epoch,
+            };
+            if !epochs::contains(&progress, &entry) {
+                if new_epochs == NEW_EPOCHS_MAX {
+                    break;
+                }
+                epochs::push(&mut progress, entry);
+                new_epochs += 1;
+            }
+            end = span.offsets.end;
+        }
+        if end > self.fetched_end {
+            progress.source_leader_epoch = progress.source_leader_epoch.max(leader_epoch);
+        }
+        self.covered_end = self.fetched_end;
+        self.is_stored &= self.progress.as_ref() == Some(&progress);
+        (self.progress, self.fetched_end) = (Some(progress), end);
+        self.check();
+        Accepted {
+            deleted,
+            fetched: from..end,
+        }
+    }
+
+    /// Records that the log now ends at `end`.
+    pub(super) fn on_appended(&mut self, end: Offset) {
+        assert!(
+            self.may_append(end),
+            "appended up to {end} without stored progress"
+        );
+        self.end = EpochEnd {
+            epoch: self.local_epoch,
+            end_offset: end,
+        };
+        self.check();
+    }
+
+    /// Forgets what was accepted but not appended, so that it is fetched again.
+    pub(super) fn rewind(&mut self) {
+        if self.end() < self.fetched_end {
+            (self.fetched_end, self.pending) = (self.end(), None);
+        }
+    }
+
+    /// Stops the partition for good. Only a truncation can turn out to have been a re-creation.
+    pub(super) fn stop(&mut self, why: PullStop) {
+        let progress = self.progress.get_or_insert_default();
+        if matches!(
+            (progress.stop, why),
+            (None, _) | (Some(PullStop::Truncated { .. }), PullStop::Recreated)
+        ) {
+            (progress.stop, self.is_stored) = (Some(why), false);
+        }
+        self.set_leader(None);
+        self.check();
+    }
+
+    /// Accepts a leader whose epochs alone prove nothing. The controller, which checks only those before
+    /// a promotion, learns that from the stored leader epoch.
+    fn confirm_leader(&mut self) {
+        let epoch = self.leader.and_then(|leader| leader.epoch);
+        if let Some(progress) = self
+            .progress
+            .as_mut()
+            .filter(|progress| progress.source_leader_epoch < epoch)
+        {
+            (progress.source_leader_epoch, self.is_stored) = (epoch, false);
+        }
+        self.phase = Phase::Fetch;
+    }
+
+    /// The source has nothing after `epoch` below `offset`, and may differ from there on.
+    fn stop_truncated(&mut self, epoch: LeaderEpoch, offset: Offset) {
+        plant!("mirror-ignores-truncation" => return);
+        let later = self
+            .progress
+            .as_ref()
+            .and_then(|progress| epochs::start_after(progress, epoch));
+        let offset = later.map_or(offset, |start| start.min(offset));
+        self.stop(PullStop::Truncated { offset });
+    }
+
+    fn copied_epoch(&self) -> Option<LeaderEpoch> {
+        epochs::copied_epoch(self.progress.as_ref()?, self.end(), self.end.epoch)
+    }
+
+    /// An epoch that ends at or after the local log in every source log that has not lost records.
+    fn validated_epoch(&self) -> Option<LeaderEpoch> {
+        let progress = self
+            .progress
+            .as_ref()
+            .filter(|_| self.end() > Offset::ZERO)?;
+        self.copied_epoch().or(progress.source_leader_epoch)
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        let (end, fetched_end) = (self.end(), self.fetched_end);
+        assert!(
+            end <= fetched_end,
+            "appended up to {end}, but fetched up to {fetched_end}"
+        );
+        assert!(
+            self.progress.is_some() || fetched_end == Offset::ZERO,
+            "no progress at {fetched_end}"
+        );
+        assert!(
+            self.stopped().is_none() || self.leader.is_none(),
+            "a stopped partition has a leader"
+        );
+    }
+}
