@@ -147,7 +147,14 @@ impl MetadataState {
             };
             let ends: Vec<Offset> = (0..topic.partitions.len() as u32).map(end).collect();
             let Some(history) = self.mapping().history(topic) else {
-                return TopicHistory::new(&topic.name, rules, ends);
+                // A mirrored topic holds the source's publishes, whether the rule or the link came first.
+                let is_whole =
+                    self.links().mirror(topic.id).is_some() && rules.stores_in(&topic.name);
+                return TopicHistory::new(
+                    &topic.name,
+                    rules,
+                    if is_whole { Vec::new() } else { ends },
+                );
             };
             let mut history = Arc::unwrap_or_clone(history);
             history.resolve(&ends);
