@@ -3,6 +3,7 @@
 //! The copier appends only to its own replica, so the leader epoch fences it. A new leader replays
 //! the log and resumes at the checkpoints; it may copy some records again, in their order.
 
+mod mirrored;
 mod read_sizes;
 mod requests;
 
@@ -223,6 +224,7 @@ impl RetainedCopier {
         unchecked_bytes: &mut usize,
     ) -> Option<Offset> {
         let (runtime, mut round, mut is_truncated) = (self.runtime(), None, false);
+        let mut turn = None;
         if self.limit(source) <= from {
             runtime.mark("mqtt.retained-at-boundary");
             runtime.sleep(interval::RETRY).await;
@@ -235,8 +237,21 @@ impl RetainedCopier {
                 self.record_read(source, records.stored_len());
                 *unchecked_bytes += records.stored_len();
                 let end = records.end().min(self.limit(source).max(from));
-                round = select(ctx, source, &records, end);
-                end
+                round = select(ctx, source, &records, end, &|_, _| false);
+                if round.is_some() && self.is_mirrored(source) {
+                    drop(records);
+                    let Some(selected) = self
+                        .select_mirrored((ctx, router), source, from..end, bytes_max)
+                        .await
+                    else {
+                        runtime.sleep(interval::RETRY).await;
+                        return None;
+                    };
+                    (round, turn) = (selected.round, Some(selected.turn));
+                    selected.end
+                } else {
+                    end
+                }
             }
             // Retention deletes only records that are copied.
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => start,
@@ -271,7 +286,11 @@ impl RetainedCopier {
             };
             let round = round.unwrap_or_default();
             let batches = round.finish(copied, is_truncated, runtime.wall_ms());
-            if self.commit(batches).await.is_none() {
+            let turn = match turn {
+                Some(turn) => turn,
+                None => self.appending.acquire().await,
+            };
+            if self.commit_with(turn, batches).await.is_none() {
                 runtime.sleep(10 * interval::RETRY).await;
                 return None;
             }
@@ -446,6 +465,7 @@ impl RetainedCopier {
                 let holding = Message::from_record(&frame).as_ref().map(Holding::of);
                 plant!("retained-usage-not-loaded" => let holding = holding.filter(|_| state.is_loaded));
                 state.index.apply(frame.offset, record, expiry, holding);
+                self.note_mirrored(&mut state.index, record, &frame);
             }
         }
         state.replayed = state.replayed.max(records.end());

@@ -30,6 +30,21 @@ pub(crate) struct Source {
     pub(crate) offset: Offset,
 }
 
+impl Source {
+    /// The source in a record of `__mqtt_retained`.
+    pub(super) fn of(frame: &FrameView<'_>) -> Option<Self> {
+        let (SOURCE_HEADER, Some(source)) = Headers::new(frame.headers).last()? else {
+            return None;
+        };
+        let (topic, rest) = source.split_first_chunk()?;
+        let (partition, offset) = rest.split_first_chunk()?;
+        Some(Self {
+            partition: TopicIdPartition::new(TopicId(*topic), u32::from_be_bytes(*partition)),
+            offset: Offset(u64::from_be_bytes(*offset.as_array()?)),
+        })
+    }
+}
+
 /// A decoded record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RetainedRecord<'a> {
@@ -43,15 +58,7 @@ pub(crate) enum RetainedRecord<'a> {
 impl<'a> RetainedRecord<'a> {
     /// Returns `None` for a record that [`RetainedBatches`] did not write.
     pub(crate) fn decode(frame: &FrameView<'a>) -> Option<Self> {
-        let (SOURCE_HEADER, Some(source)) = Headers::new(frame.headers).last()? else {
-            return None;
-        };
-        let (topic, rest) = source.split_first_chunk()?;
-        let (partition, offset) = rest.split_first_chunk()?;
-        let source = Source {
-            partition: TopicIdPartition::new(TopicId(*topic), u32::from_be_bytes(*partition)),
-            offset: Offset(u64::from_be_bytes(*offset.as_array()?)),
-        };
+        let source = Source::of(frame)?;
         Some(match (frame.key?, frame.value) {
             ([0, ..], Some([])) => Self::Checkpoint(source),
             ([0, ..], Some([1])) => Self::Truncated(source),

@@ -9,6 +9,7 @@ use highwater_types::{Offset, TopicIdPartition};
 
 use super::expiry::Expiry;
 use super::format::{RetainedRecord, Source};
+use super::recent_clears::RecentClears;
 use super::usage::{Holding, RetainedUsage};
 use crate::filter::{Candidate, next_candidate};
 use crate::peer::RetainedQuery;
@@ -27,6 +28,7 @@ pub(crate) struct RetainedIndex {
     /// The names of the messages that expire, by [`Expiry::due_ms`] and offset.
     expiring: BTreeMap<(u64, Offset), Box<str>>,
     pub(super) usage: RetainedUsage,
+    recent_clears: RecentClears,
 }
 
 /// One retained message.
@@ -38,6 +40,8 @@ pub(crate) struct Entry {
     /// When the message expires, in ms since the Unix epoch; `i64::MAX` for never.
     pub(crate) expiry_ms: i64,
     due_ms: u64,
+    /// The timestamp of the source record if that is in a mirrored topic, and else `i64::MIN`.
+    mirrored_ms: i64,
     held: Option<Holding>,
 }
 
@@ -71,6 +75,7 @@ impl RetainedIndex {
                     source,
                     expiry_ms,
                     due_ms,
+                    mirrored_ms: i64::MIN,
                     held,
                 };
                 let old = match current {
@@ -104,6 +109,28 @@ impl RetainedIndex {
                 });
             }
         }
+    }
+
+    /// Records that the last applied record of `name` is from `source`, in a mirrored topic, and has
+    /// `timestamp`.
+    pub(super) fn set_mirrored(&mut self, name: &str, source: TopicIdPartition, timestamp: i64) {
+        match self.messages.get_mut(name) {
+            Some(entry) => entry.mirrored_ms = timestamp,
+            None => self.recent_clears.insert(name, source, timestamp),
+        }
+    }
+
+    /// Whether another mirrored partition than `source` has set or cleared `name` after `timestamp`.
+    ///
+    /// Names move between partitions at the source too, but its routing epochs are not mirrored, and each
+    /// partition is copied at its own pace. So only the timestamps tell which record is the last.
+    pub(super) fn has_newer(&self, name: &str, source: TopicIdPartition, timestamp: i64) -> bool {
+        let set = self
+            .messages
+            .get(name)
+            .map(|entry| (entry.source.partition, entry.mirrored_ms));
+        let last = set.or_else(|| self.recent_clears.get(name));
+        last.is_some_and(|(partition, last_ms)| partition != source && last_ms > timestamp)
     }
 
     fn unschedule(&mut self, old: Option<Entry>) -> Option<Box<str>> {

@@ -12,6 +12,7 @@ pub(crate) mod format;
 #[cfg(debug_assertions)]
 pub(crate) mod fuzz;
 pub(crate) mod index;
+mod recent_clears;
 mod select;
 mod skip;
 mod usage;
