@@ -14,7 +14,7 @@ use highwater_types::{Offset, RoutingEpoch, TopicIdPartition};
 use super::RESPONSE_TIMEOUT;
 use crate::context::authorization;
 use crate::frontend::MqttFrontend;
-use crate::mapping::routes::Routes;
+use crate::mapping::routes::{MIRRORED, Routes};
 use crate::mapping::{OwnedPublish, check_name, encode_properties, topics};
 use crate::peer::RetainedQuery;
 use crate::publish::{RecordEncoder, quota_len};
@@ -190,6 +190,9 @@ impl MqttFrontend {
         // The rules, and with them the Kafka topic whose ACLs apply, may have changed meanwhile.
         check_acls()?;
         let mut routes = Routes::new(&self.ctx.broker);
+        if routes.is_mirrored(name) {
+            return Err(BrowseError::Invalid(rejected(MIRRORED.1)));
+        }
         Ok((routes.route(name).map_err(|_| missing())?, routes.epoch))
     }
 }

@@ -31,7 +31,9 @@ impl<'a> Notification<'a> {
     }
 
     pub(super) fn local_will(&self) -> Option<Will<'_>> {
-        let is_on = self.bridge.notifications.local && self.hub.check_topic(&self.topic).is_ok();
+        let is_on = self.bridge.notifications.local
+            && self.hub.check_topic(&self.topic).is_ok()
+            && !self.hub.is_mirrored(&self.topic);
         is_on.then(|| self.will())
     }
 

@@ -23,6 +23,7 @@ use super::{Driver, FLUSH_TIMEOUT, claim};
 use crate::context::bridges::{BRIDGE_ID_PREFIX, is_own_bridge};
 use crate::context::stats;
 use crate::frontend::Hub;
+use crate::mapping::routes::MIRRORED;
 use crate::mapping::{check_properties, encode_properties};
 use crate::publish::quota_len;
 use crate::retained::admission::NO_ROOM;
@@ -526,7 +527,10 @@ fn check(hub: &Hub, connect: &Connect<'_>, peer: SocketAddr) -> Result<(), Reaso
         hub.ctx.client_log.closed(peer, client_id, reason, why);
         return Err(reason);
     }
+    // With that setting it is dropped when it is due, unless the link has been promoted by then.
+    let may_drop = hub.ctx.security.settings().drops_denied_publishes;
     let check_will = |will: Will<'_>| match will.properties.as_bytes().len() {
+        _ if !may_drop && hub.is_mirrored(will.topic) => Err(MIRRORED),
         0..=WILL_PROPERTIES_BYTES_MAX => hub
             .check_topic(will.topic)
             .and(check_properties(will.properties)),

@@ -18,6 +18,7 @@ use super::throttle::ConnectionThrottle;
 use super::unreleased::UnreleasedCharge;
 use super::{Connection, login, remote_copy, subscribe};
 use crate::frontend::Hub;
+use crate::mapping::routes::MIRRORED;
 use crate::mapping::{OwnedPublish, check_properties};
 use crate::peer::AdmitRetained;
 use crate::publish::exactly_once::Round;
@@ -392,6 +393,10 @@ fn check(connection: &Connection, publish: &Publish<'_>) -> Result<Verdict, Box<
         .may_publish(subscriber.client(), publish.topic)
     {
         return Ok(Verdict::Denied);
+    }
+    if hub.is_mirrored(publish.topic) {
+        (hub.ctx.client_log).mirrored_publish(connection.peer(), &subscriber.client_id, MIRRORED.1);
+        return Ok(Verdict::Mirrored);
     }
     if publish.retain {
         match connection.may_retain.get() {

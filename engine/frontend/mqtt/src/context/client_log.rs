@@ -18,6 +18,7 @@ enum Cause {
     Ended(u8, u32),
     Bridge,
     DelayedPublish,
+    MirroredPublish,
     MissingFeature(&'static str),
 }
 
@@ -91,6 +92,13 @@ impl ClientLog {
              get it"
         );
         self.log(Cause::DelayedPublish, peer, client_id, what);
+    }
+
+    /// Logs that a publish is rejected, because a link mirrors its Kafka topic.
+    #[cold]
+    pub(crate) fn mirrored_publish(&self, peer: SocketAddr, client_id: &str, why: &str) {
+        let what = format_args!("cannot publish a message: {why}");
+        self.log(Cause::MirroredPublish, peer, client_id, what);
     }
 
     fn log(&self, cause: Cause, peer: SocketAddr, client_id: &str, what: fmt::Arguments<'_>) {

@@ -96,6 +96,11 @@ impl Hub {
         self.publisher.publish(client, publish)
     }
 
+    /// See [`Publisher::is_mirrored`].
+    pub(crate) fn is_mirrored(&self, topic: &str) -> bool {
+        self.publisher.is_mirrored(topic)
+    }
+
     /// See [`Publisher::is_exposed`].
     pub(crate) fn is_exposed(&self, topic: &str) -> bool {
         self.publisher.is_exposed(topic)

@@ -8,6 +8,7 @@ use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{
     Layout, MESSAGES_TOPIC, PRESENCE_PREFIX, Rule, Rules, partition_key,
 };
+use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::partition_for_key;
 use highwater_types::{Offset, RoutingEpoch, TopicIdPartition};
 
@@ -19,7 +20,17 @@ pub(crate) struct Routes {
     /// The previous routes, while a change is in progress.
     previous: Option<Table>,
     has_exposure: bool,
+    /// The Kafka topics of the rules that a link mirrors.
+    mirrored: Vec<Arc<str>>,
 }
+
+/// The rejection of a publish or a will for which [`Routes::is_mirrored`] holds. NOT_AUTHORIZED would be
+/// acknowledged with `mqtt.drop.denied.publishes`.
+pub(crate) const MIRRORED: (ReasonCode, &str) = (
+    ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR,
+    "its Kafka topic is read-only, because a link mirrors it from another cluster; publish there, or \
+     make it writable with `highwater link promote`",
+);
 
 /// The partitions of each rule of one [`Layout`].
 #[derive(Default)]
@@ -36,7 +47,14 @@ impl Routes {
         let state = broker.metadata().state();
         let rules = state.mapping().rules().as_slice();
         let table = |layout: &Layout| Table::new(broker, &state, layout);
+        let names = rules
+            .iter()
+            .map(|rule| &**rule.topic())
+            .chain([MESSAGES_TOPIC]);
+        let topics = names.filter_map(|name| state.topic(name));
+        let mirrored = topics.filter(|topic| state.links().mirror(topic.id).is_some());
         Self {
+            mirrored: mirrored.map(|topic| Arc::clone(&topic.name)).collect(),
             epoch: state.routing().epoch(),
             table: table(state.routing().layout()),
             previous: state.routing().previous().map(table),
@@ -54,6 +72,15 @@ impl Routes {
                 .find(name)
                 .and_then(Rule::exposed_as)
                 .is_some()
+    }
+
+    /// Whether the topic `name` maps to a Kafka topic that is read-only, because a link mirrors it.
+    #[inline]
+    pub(crate) fn is_mirrored(&self, name: &str) -> bool {
+        !self.mirrored.is_empty() && {
+            let topic = self.table.rules.topic_of(name);
+            self.mirrored.iter().any(|mirrored| **mirrored == *topic)
+        }
     }
 
     /// The partition that stores the messages of the topic `name`. A will whose name has become

@@ -112,6 +112,12 @@ impl Publisher {
         self.refreshed().current.routes.is_exposed(topic)
     }
 
+    /// See [`Routes::is_mirrored`].
+    #[inline]
+    pub(crate) fn is_mirrored(&self, topic: &str) -> bool {
+        self.refreshed().current.routes.is_mirrored(topic)
+    }
+
     /// Waits until all `names` have a partition, and returns these with the current routing epoch.
     ///
     /// # Errors

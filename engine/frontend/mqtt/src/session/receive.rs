@@ -14,6 +14,7 @@ use super::ledger::State;
 use super::responses::Response;
 use super::{Effect, End, Rejection, Session};
 use crate::mapping::checksum;
+use crate::mapping::routes::MIRRORED;
 
 /// What the shell does with a packet.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub(crate) enum Verdict {
     Denied,
     /// Denied, and acknowledged if the protocol has no error for it (`mqtt.drop.denied.publishes`).
     Dropped,
+    /// Its Kafka topic is read-only until a link is promoted.
+    Mirrored,
 }
 
 /// Where a PUBLISH goes.
@@ -198,6 +201,17 @@ impl Session {
         match verdict {
             Verdict::Allowed => {}
             Verdict::Invalid(reason, why) => return self.refuse(publish, reason, why),
+            // A bridge leaves the message with the remote broker, which sends it again after a promotion.
+            Verdict::Mirrored => {
+                let (reason, why) = MIRRORED;
+                if publish.qos != QoS::AtMostOnce
+                    && (self.remote.is_some() || !self.can_report(publish))
+                {
+                    return Err(Rejection::new(reason, why));
+                }
+                self.respond_to(publish, reason);
+                return Ok(Route::Nowhere);
+            }
             Verdict::Denied | Verdict::Dropped => {
                 let may_drop =
                     publish.qos == QoS::AtMostOnce || matches!(verdict, Verdict::Dropped);
