@@ -83,6 +83,12 @@ pub fn export(args: &ExportOptions<'_>, observer: Rc<dyn Observer>) -> Result<Ex
     let mut written = Vec::new();
     for (topic, logs) in topics.iter().zip(&logs) {
         copier.codec = topic_codec(&source, topic);
+        if source.state().links().mirror(topic.id).is_some() {
+            observer.note(&format!(
+                "warning: a link mirrors {}, so its source may have newer records and offsets",
+                topic.name
+            ));
+        }
         for (partition, log) in (0..).zip(logs) {
             let options = PartitionOptions {
                 topic_id: topic.id,
