@@ -1,4 +1,5 @@
-//! Apache Kafka's log directories, as `highwater import` and `highwater log dump` read them.
+//! Apache Kafka's log directories, as `highwater import` and `highwater log dump` read them, and
+//! the files of mosquitto.
 
 use std::error::Error;
 use std::path::Path;
@@ -10,6 +11,7 @@ use highwater_kafka_log::metadata::ClusterMetadata;
 use highwater_kafka_log::offsets::GroupOffsets;
 use highwater_kafka_log::prepared::PreparedCommits;
 use highwater_kafka_log::{DataDir, Start, UNVERIFIED_BYTES_MAX};
+use highwater_mosquitto::fuzz as mosquitto;
 use highwater_types::Offset;
 
 use crate::log::{DIR, crc_seed};
@@ -36,6 +38,8 @@ pub const DECODERS: &[Decoder] = &[
             .iter()
             .all(|(key, value)| commits.apply(key, *value).is_ok())
     }),
+    Decoder::new("mosquitto-configuration", mosquitto::configuration).with_mib(64),
+    Decoder::new("mosquitto-database", mosquitto::database).with_mib(4),
 ];
 
 /// The files of one partition, and the checkpoints of its data directory.

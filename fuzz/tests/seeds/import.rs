@@ -1,4 +1,4 @@
-//! Seeds from data directories that Apache Kafka wrote.
+//! Seeds from data directories that Apache Kafka wrote, and from the test data for mosquitto.
 
 use std::fs;
 use std::process::Command;
@@ -8,6 +8,13 @@ use highwater_kafka_log::{DataDir, Partition, Start};
 use crate::{Seeds, entries, file_name};
 
 pub fn add(seeds: &mut Seeds) {
+    for path in entries("../tests/data/mosquitto") {
+        let content = fs::read(&path).expect("a file");
+        match file_name(&path).rsplit('.').next() {
+            Some("db") => seeds.add("mosquitto-database", content),
+            _ => seeds.add("mosquitto-configuration", content),
+        }
+    }
     for case in ["broker-clean", "legacy"] {
         let root = tempfile::tempdir().expect("a temporary directory");
         let archive = format!("../tests/data/kafka-logs/{case}.tar.zst");

@@ -7,8 +7,6 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::Args;
-use highwater_metadata::USER_NAME_BYTES_MAX;
-use highwater_metadata::acl::Identity;
 
 use super::failure::Failure;
 use super::{Bootstrap, output};
@@ -43,24 +41,6 @@ impl ImportArgs {
             "{}:{number}: {text}",
             self.file.display()
         )
-    }
-}
-
-/// The trimmed lines that are neither empty nor comments, with their numbers from 1.
-pub(super) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let lines = (1..).zip(text.lines().map(str::trim_ascii));
-    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-}
-
-/// Rejects the names that are ordinary users only in mosquitto.
-pub(super) fn check_user(name: &str) -> Result<(), String> {
-    match name {
-        "*" => Err("the user name * stands for everyone here; rename the user".to_owned()),
-        Identity::ANONYMOUS => Err(format!(
-            "the user name {name} stands for all clients without a login here; rename the user"
-        )),
-        _ if (1..=USER_NAME_BYTES_MAX).contains(&name.len()) => Ok(()),
-        _ => Err(format!("a user name has 1 to {USER_NAME_BYTES_MAX} bytes")),
     }
 }
 

@@ -1,12 +1,11 @@
 //! `highwater user import`: creates the users of a mosquitto password file.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 
 use highwater_client::kafka::Client;
 use highwater_metadata::acl::{CLUSTER_NAME, Operation, ResourceType};
+use highwater_mosquitto::password_file::parse;
 use highwater_protocol_admin::AccessQuery;
-use highwater_sasl::ImportedHash;
 
 use crate::command::failure::Failure;
 use crate::command::mosquitto::{self, BATCH_COUNT, ImportArgs};
@@ -68,29 +67,6 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     }
     writeln!(terminal::stderr(), "{NEXT_STEPS}")?;
     mosquitto::conclude(skipped_count)
-}
-
-/// The number, the user name and the hash of each line. No error quotes a line, which may hold a
-/// password.
-fn parse(text: &str) -> impl Iterator<Item = (usize, &str, Result<ImportedHash, String>)> {
-    let entries = move || {
-        mosquitto::lines(text).map(|(number, line)| {
-            let (name, hash) = line.split_once(':').unwrap_or_default();
-            (number, name.trim_ascii(), hash.trim_ascii())
-        })
-    };
-    // As in mosquitto, the last line of a user counts.
-    let last: BTreeMap<_, _> = entries().map(|(number, name, _)| (name, number)).collect();
-    let current =
-        entries().filter(move |(number, name, _)| name.is_empty() || last[name] == *number);
-    current.map(|(number, name, hash)| {
-        let checked = match name {
-            "" => Err("expected USER:HASH".to_owned()),
-            _ => mosquitto::check_user(name),
-        };
-        let parse = |()| ImportedHash::parse_mosquitto(hash).map_err(|it| it.to_string());
-        (number, name, checked.and_then(parse))
-    })
 }
 
 /// An administrator who logs in with a certificate or a token is not among the existing users.

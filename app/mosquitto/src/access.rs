@@ -1,0 +1,237 @@
+//! Turns the password and ACL files of the listeners into the cluster's one set of users and ACLs.
+//!
+//! mosquitto can have other files for each listener. They are combined only if nobody gains a right:
+//! all listeners with passwords have the same users, all that admit anonymous clients the same rules
+//! for those, and all that admit named clients the same rules for these.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_metadata::acl::{Acl, Identity, Operation, Permission};
+use highwater_sasl::{Credential, ImportError};
+
+use crate::acl_file::{self, Untranslated, WILDCARD, mqtt_acl};
+use crate::context::Context;
+use crate::lines::Line;
+use crate::listeners::{Listener, UserNames};
+use crate::password_file;
+use crate::report::Outcome;
+
+const DIFFERENT_ACLS: &str = "another listener gives the same clients other rights, but ACLs apply to all \
+    listeners here. Give both the same acl_file, or remove one of them";
+
+/// The users and the ACLs of the cluster.
+#[derive(Default)]
+pub(crate) struct Access {
+    pub(crate) users: BTreeMap<String, Credential>,
+    pub(crate) acls: BTreeSet<Acl>,
+    /// The users, or `*`, whom mosquitto allows every topic. See [`Access::allow_all`].
+    pub(crate) unrestricted: Vec<String>,
+}
+
+/// The rules of a listener; `None` if it has no ACL file, and so allows everything.
+type Rules = Option<BTreeSet<Acl>>;
+
+impl Access {
+    pub(crate) fn translate(context: &mut Context<'_>, listeners: &[Listener<'_>]) -> Self {
+        let mut access = Self {
+            users: read_users(context, listeners),
+            ..Self::default()
+        };
+        let mut files = BTreeMap::new();
+        for line in listeners.iter().filter_map(|listener| listener.acl_file) {
+            let acls = files
+                .entry(&line.value)
+                .or_insert_with(|| read_acls(context, line));
+            context.keep(
+                line,
+                format!("ACLs ({}), with mqtt.acl.mode=mosquitto", acls.len()),
+            );
+        }
+        let anonymous = Vec::from_iter(
+            listeners
+                .iter()
+                .filter(|listener| listener.admits_anonymous),
+        );
+        let has_names =
+            |listener: &&Listener<'_>| !matches!(listener.user_names, UserNames::Ignored);
+        let named = Vec::from_iter(listeners.iter().filter(has_names));
+        let for_anonymous = common_rules(context, &files, &anonymous, |user| {
+            [WILDCARD, Identity::ANONYMOUS].contains(&user)
+        });
+        let for_named = common_rules(context, &files, &named, |user| user != Identity::ANONYMOUS);
+        let has_only_passwords = named
+            .iter()
+            .all(|listener| matches!(listener.user_names, UserNames::Password(_)));
+        // The rules of `*` apply to both kinds of client. A user's own allow overrides them.
+        let is_exact = match (&for_anonymous, &for_named) {
+            (Some(Some(first)), Some(Some(second))) => patterns(first).eq(patterns(second)),
+            (Some(Some(_)), Some(None)) => has_only_passwords,
+            _ => true,
+        };
+        if !is_exact && let Some(line) = anonymous[0].acl_file {
+            context.stop(line, DIFFERENT_ACLS);
+        }
+        // On a listener that trusts user names, a client can call itself ANONYMOUS.
+        for listener in named.iter().filter(|_| !anonymous.is_empty()) {
+            let is_trusting = matches!(listener.user_names, UserNames::Trusted);
+            if let Some(line) = listener
+                .acl_file
+                .filter(|_| is_trusting && !listener.admits_anonymous)
+            {
+                context.stop(line, DIFFERENT_ACLS);
+            }
+        }
+        if matches!(for_anonymous, Some(None)) {
+            access.unrestricted.push(Identity::ANONYMOUS.to_owned());
+        }
+        if matches!(for_named, Some(None)) {
+            // An allow for `*` does not apply to a client id with + or #.
+            access.unrestricted.extend(access.users.keys().cloned());
+            if !matches!(for_anonymous, Some(Some(_))) {
+                access.unrestricted.push(WILDCARD.to_owned());
+            }
+        }
+        access.acls.extend(
+            [for_anonymous, for_named]
+                .into_iter()
+                .flatten()
+                .flatten()
+                .flatten(),
+        );
+        access
+    }
+
+    /// Gives the unrestricted users every topic name that does not start with `$`, and those with
+    /// the `first_levels` that do. No filter covers all of these.
+    pub(crate) fn allow_all(&mut self, first_levels: &BTreeSet<String>) {
+        let filters = Vec::from_iter(first_levels.iter().map(|level| format!("{level}/#")));
+        for user in &self.unrestricted {
+            let filters = filters.iter().map(String::as_str).chain(["#", "$SYS/#"]);
+            let acls =
+                filters.map(|filter| mqtt_acl(user, Permission::Allow, Operation::All, filter));
+            self.acls.extend(acls.filter(|acl| acl.check().is_ok()));
+        }
+    }
+
+    /// A name that starts with `base`, and that no imported user or ACL has, nor any of `others`.
+    pub(crate) fn unused_name(&self, base: &str, others: &BTreeSet<&str>) -> String {
+        let in_acls = BTreeSet::from_iter(self.acls.iter().map(user_of));
+        let is_unused = |name: &String| {
+            !self.users.contains_key(name)
+                && !in_acls.contains(&**name)
+                && !others.contains(&**name)
+        };
+        let mut names = [base.to_owned()]
+            .into_iter()
+            .chain((2..).map(|number| format!("{base}-{number}")));
+        names
+            .find(is_unused)
+            .expect("there are more names than users")
+    }
+}
+
+fn user_of(acl: &Acl) -> &str {
+    acl.principal
+        .strip_prefix("User:")
+        .expect("an imported ACL is of a user")
+}
+
+fn patterns(acls: &BTreeSet<Acl>) -> impl Iterator<Item = &Acl> {
+    acls.iter().filter(|acl| user_of(acl) == WILDCARD)
+}
+
+/// The rules that all `listeners` have for the users for whom `applies`; `None` without listeners.
+fn common_rules(
+    context: &mut Context<'_>,
+    files: &BTreeMap<&String, BTreeSet<Acl>>,
+    listeners: &[&Listener<'_>],
+    applies: impl Fn(&str) -> bool,
+) -> Option<Rules> {
+    let rules_of = |listener: &Listener<'_>| -> Rules {
+        let acls = files[&listener.acl_file?.value].iter();
+        Some(acls.filter(|acl| applies(user_of(acl))).cloned().collect())
+    };
+    let (first, others) = listeners.split_first()?;
+    let rules = rules_of(first);
+    for other in others.iter().filter(|other| rules_of(other) != rules) {
+        let line = other.acl_file.or(first.acl_file);
+        context.stop(line.expect("one of them has rules"), DIFFERENT_ACLS);
+    }
+    Some(rules)
+}
+
+fn read_text(context: &mut Context<'_>, line: &Line) -> String {
+    let content = context.read(line, &line.value).unwrap_or_default();
+    let text = String::from_utf8_lossy(&content);
+    let is_garbled = |(_, line): (usize, &str)| line.contains(char::REPLACEMENT_CHARACTER);
+    if password_file::lines(&text).any(is_garbled) {
+        context.stop(line, "the file is not UTF-8");
+    }
+    text.into_owned()
+}
+
+fn read_users(
+    context: &mut Context<'_>,
+    listeners: &[Listener<'_>],
+) -> BTreeMap<String, Credential> {
+    let mut files = BTreeMap::new();
+    let mut first = None;
+    for listener in listeners {
+        let UserNames::Password(line) = listener.user_names else {
+            continue;
+        };
+        let users = files
+            .entry(&line.value)
+            .or_insert_with(|| read_passwords(context, line));
+        context.keep(
+            line,
+            format!(
+                "users with their passwords ({}), none of them a super user",
+                users.len()
+            ),
+        );
+        if *first.get_or_insert_with(|| users.clone()) != *users {
+            context.stop(line, "another listener has other users or passwords, but a user can log in on all listeners \
+                                here. Give both the same password_file, or remove one of them");
+        }
+    }
+    first.unwrap_or_default()
+}
+
+fn read_passwords(context: &mut Context<'_>, line: &Line) -> BTreeMap<String, Credential> {
+    let mut users = BTreeMap::new();
+    for (number, name, hash) in password_file::parse(&read_text(context, line)) {
+        let place = || format!("{}:{number}", line.value);
+        match hash
+            .and_then(|hash| Credential::from_imported(&hash).map_err(|error| error.to_string()))
+        {
+            Ok(credential) => _ = users.insert(name.to_owned(), credential),
+            // Unlike the other invalid lines, it lets a client log in to mosquitto.
+            Err(why) if why == ImportError::Argon2.to_string() => context.lose(&place(), why),
+            Err(why) => context.report.add(&place(), Outcome::NotKept, why),
+        }
+    }
+    users
+}
+
+fn read_acls(context: &mut Context<'_>, line: &Line) -> BTreeSet<Acl> {
+    let mut acls = BTreeSet::new();
+    for (number, translated) in acl_file::translate(&read_text(context, line)) {
+        let (outcome, why) = match translated {
+            Ok(acl) => {
+                acls.insert(acl);
+                continue;
+            }
+            Err(Untranslated::Unused) => (
+                Outcome::NoEffect,
+                "mosquitto ignores a rule with $share/ too".to_owned(),
+            ),
+            Err(Untranslated::Skipped(why)) => (Outcome::NotKept, why),
+            Err(Untranslated::Fatal(why)) => (Outcome::Stops, why),
+        };
+        context
+            .report
+            .add(&format!("{}:{number}", line.value), outcome, why);
+    }
+    acls
+}

@@ -1,0 +1,149 @@
+//! Reads the lines of mosquitto.conf and of the files that it includes. Source: mosquitto.conf(5).
+
+use std::collections::BTreeSet;
+
+use crate::context::{Context, join, unreadable};
+use crate::directives::{self, Directive};
+use crate::report::{Entry, Outcome};
+
+/// A line that is neither empty nor a comment.
+#[derive(Debug)]
+pub(crate) struct Line {
+    /// That of its entry in the report.
+    pub(crate) index: usize,
+    /// 0 for the main file, and then a number for each included one.
+    pub(crate) file: usize,
+    /// The current name of its option.
+    pub(crate) name: String,
+    pub(crate) directive: &'static Directive,
+    /// The rest of the line, trimmed; not empty.
+    pub(crate) value: String,
+}
+
+impl Line {
+    /// The words of the value, up to a comment.
+    pub(crate) fn words(&self) -> impl Iterator<Item = &str> {
+        let words = self.value.split_ascii_whitespace();
+        words.take_while(|word| !word.starts_with('#'))
+    }
+
+    /// The first word of the value, which is all that mosquitto reads of a number or a boolean.
+    pub(crate) fn word(&self) -> &str {
+        self.words().next().unwrap_or_default()
+    }
+}
+
+/// Returns the lines with known options, in the order in which mosquitto reads them. Every line
+/// gets an entry in the report.
+pub(crate) fn read(context: &mut Context<'_>, path: &str) -> Vec<Line> {
+    let mut reader = Reader {
+        context,
+        lines: Vec::new(),
+        paths: BTreeSet::from([path.to_owned()]),
+    };
+    match reader.context.source.read(path) {
+        Ok(content) => reader.file(path, &content),
+        Err(error) => (reader.context.report).add(path, Outcome::Stops, unreadable(path, &error)),
+    }
+    reader.lines
+}
+
+struct Reader<'a, 'c> {
+    context: &'a mut Context<'c>,
+    lines: Vec<Line>,
+    /// The files that were read.
+    paths: BTreeSet<String>,
+}
+
+impl Reader<'_, '_> {
+    fn file(&mut self, path: &str, content: &[u8]) {
+        let file = self.paths.len() - 1;
+        for (number, bytes) in (1..).zip(content.split(|byte| *byte == b'\n')) {
+            let bytes = bytes.trim_ascii();
+            if bytes.is_empty() || bytes.starts_with(b"#") {
+                continue;
+            }
+            let place = format!("{path}:{number}");
+            let Some(line) = self.line(place, file, bytes) else {
+                continue;
+            };
+            if line.name == "include_dir" {
+                self.include(&line);
+            } else {
+                self.lines.push(line);
+            }
+        }
+    }
+
+    fn line(&mut self, place: String, file: usize, bytes: &[u8]) -> Option<Line> {
+        let report = &mut self.context.report;
+        let is_text = |text: &&str| !text.contains(|char: char| char.is_control() && char != '\t');
+        let Some(text) = str::from_utf8(bytes).ok().filter(is_text) else {
+            let why = "the line is not UTF-8, or has a control character";
+            report.add(&place, Outcome::Stops, why.to_owned());
+            return None;
+        };
+        let (key, value) = text.split_once([' ', '\t']).unwrap_or((text, ""));
+        let (name, value) = (directives::current_name(key), value.trim_ascii());
+        let directive = directives::find(name);
+        let index = report.entries.len();
+        report.entries.push(Entry {
+            place,
+            text: match directive {
+                Some(_) if directives::is_secret(name) => format!("{key} ***"),
+                Some(_) => format!("{key} {value}"),
+                // A word without a value may be a password that was wrapped to the next line.
+                None if value.is_empty() => "***".to_owned(),
+                None => format!("{key} ***"),
+            },
+            outcome: None,
+            explanation: String::new(),
+        });
+        let Some(directive) = directive.filter(|_| !value.is_empty()) else {
+            let why = match directive {
+                Some(_) => "the option needs a value",
+                None => "the option is unknown, and may restrict access. If it does not, remove it",
+            };
+            report.set(index, Outcome::Stops, why.to_owned());
+            return None;
+        };
+        Some(Line {
+            index,
+            file,
+            name: name.to_owned(),
+            directive,
+            value: value.to_owned(),
+        })
+    }
+
+    fn include(&mut self, line: &Line) {
+        if line.file > 0 {
+            return self
+                .context
+                .ignore(line, "mosquitto reads it only in the main file");
+        }
+        let mut names = self.context.list(line);
+        names.retain(|name| {
+            name.strip_suffix(".conf")
+                .is_some_and(|stem| !stem.is_empty())
+        });
+        // A.conf, a.conf, B.conf, b.conf
+        let order = |byte: u8| (byte.to_ascii_uppercase(), byte);
+        names.sort_by_cached_key(|name| Vec::from_iter(name.bytes().map(order)));
+        match &names[..] {
+            [] => self.context.ignore(line, "the directory has no .conf file"),
+            _ => self
+                .context
+                .keep(line, format!("the lines of {}", names.join(", "))),
+        }
+        for name in names {
+            let path = join(&line.value, &name);
+            if !self.paths.insert(path.clone()) {
+                self.context
+                    .stop(line, format!("it includes {path:?} a second time"));
+            } else if let Some(content) = self.context.read(line, &path) {
+                self.file(&path, &content);
+            }
+        }
+    }
+}
