@@ -8,7 +8,7 @@
 mod coordinators;
 mod exported;
 mod internal_topic;
-mod loader;
+pub(crate) mod loader;
 mod metadata;
 mod partition;
 mod replicas;

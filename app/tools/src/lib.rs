@@ -10,6 +10,7 @@ mod error;
 pub mod export;
 pub mod import;
 pub mod logs;
+pub mod mosquitto;
 mod observer;
 pub mod recover;
 pub mod repair;

@@ -165,7 +165,7 @@ enum Command {
     /// Inspect and repair the files of a data directory.
     #[command(subcommand)]
     Log(log::LogCommand),
-    /// Create a data directory from the data directories of stopped Kafka brokers.
+    /// Create a data directory from stopped Kafka brokers, or from a stopped mosquitto.
     Import(import::ImportArgs),
     /// Show, check and change broker settings.
     #[command(subcommand)]

@@ -11,13 +11,13 @@ use highwater_types::{BrokerId, LeaderEpoch, Offset};
 use super::write_failure;
 use crate::ToolError;
 
-pub(super) struct BlockingLoader {
+pub(crate) struct BlockingLoader {
     tokio: tokio::runtime::Runtime,
     loader: BulkLoader,
 }
 
 impl BlockingLoader {
-    pub(super) fn create(root: &Path, node_id: BrokerId) -> Result<Self, ToolError> {
+    pub(crate) fn create(root: &Path, node_id: BrokerId) -> Result<Self, ToolError> {
         let tokio = tokio::runtime::Builder::new_current_thread().build()?;
         let disk = RealDisk::open(root).map_err(|error| write_failure(&error))?;
         let loader = tokio.block_on(BulkLoader::create(
@@ -27,7 +27,7 @@ impl BlockingLoader {
         Ok(Self { tokio, loader })
     }
 
-    pub(super) fn append(
+    pub(crate) fn append(
         &self,
         log: &mut BulkLog,
         base: Offset,
@@ -38,7 +38,7 @@ impl BlockingLoader {
             .block_on(self.loader.append(log, base, batches, rolls))
     }
 
-    pub(super) fn close_log(
+    pub(crate) fn close_log(
         &mut self,
         log: BulkLog,
         start: Offset,
@@ -49,7 +49,7 @@ impl BlockingLoader {
             .block_on(self.loader.close_log(log, start, gaps_end, epoch))
     }
 
-    pub(super) fn finish(self, state: MetadataState) -> Result<(), BulkLoadError> {
+    pub(crate) fn finish(self, state: MetadataState) -> Result<(), BulkLoadError> {
         self.tokio.block_on(self.loader.finish(state))
     }
 }
