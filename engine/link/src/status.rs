@@ -26,6 +26,7 @@ pub(crate) struct StatusBoard {
     name: String,
     failure_log: LogLimiter,
     problem_log: LogLimiter,
+    missed_log: LogLimiter,
     state: Lock<State>,
 }
 
@@ -49,6 +50,7 @@ impl StatusBoard {
             name: name.to_owned(),
             failure_log: LogLimiter::default(),
             problem_log: LogLimiter::default(),
+            missed_log: LogLimiter::default(),
             state: Lock::default(),
         }
     }
@@ -100,6 +102,7 @@ impl StatusBoard {
             Vec::from_iter(with_names)
         };
         self.log_new(&problems(&state.partitions), &problems(&partitions));
+        self.log_missed(&state.partitions, &partitions);
         state.partitions = partitions;
     }
 
@@ -127,6 +130,34 @@ impl StatusBoard {
             partitions: state.partitions.clone(),
             topic_problems: state.topic_problems.clone(),
             groups: state.groups.clone(),
+        }
+    }
+
+    /// Logs the first partition whose missed offsets have increased since `old`.
+    fn log_missed(&self, old: &[PartitionLinkStatus], new: &[PartitionLinkStatus]) {
+        if new.iter().all(|status| status.missed_count == 0) {
+            return;
+        }
+        let old = old
+            .iter()
+            .map(|status| ((&status.topic, status.partition), status.missed_count));
+        let old = BTreeMap::from_iter(old);
+        let grown = new.iter().find(|status| {
+            let before = old.get(&(&status.topic, status.partition));
+            before.is_some_and(|count| *count < status.missed_count)
+        });
+        if let Some(status) = grown
+            && self.missed_log.allows(self.runtime.mono())
+        {
+            warn!(
+                self.runtime,
+                "link {}: records of {}-{} were deleted before they were copied; it has missed {} \
+                 offsets in total",
+                self.name,
+                status.topic,
+                status.partition,
+                status.missed_count
+            );
         }
     }
 
