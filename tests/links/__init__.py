@@ -1,0 +1,1 @@
+"""Links between Highwater and a real Apache Kafka."""
