@@ -391,3 +391,19 @@ def test_sys_topics_cross_under_a_prefix(launcher):
                                                  f"b {url} out=version local.prefix=$SYS/broker/ remote.prefix=t/"})
     eventually(lambda: b"mosquitto" in retained(local).get("version", b""), "the remote version")
     eventually(lambda: b"highwater" in retained(remote).get("version", b""), "the local version")
+
+
+def test_the_bridges_of_a_share_group_divide_its_messages(launcher):
+    remote, sent = Mosquitto(launcher, ["sys_interval 1"]), numbered("jobs/a", 10)
+    world = highwater(launcher, {"mqtt.bridges": ",".join(
+        f"{name} mqtt://{remote.address()} in=jobs/# share.group=sites local.prefix={name}/ and in=ready" for name in "xy")})
+    client = world.subscriber("#")
+    remote.connect().publish(Message("ready", b"1", 1, True))
+    client.next()
+    counter = remote.subscriber("$SYS/broker/shared_subscriptions/count")
+    eventually(lambda: counter.next().payload == b"2", "two members")
+    remote.connect().publish(*sent)
+    got = []
+    while len(got) < len(sent):
+        got += [one for one in [client.next()] if one.topic != "ready"]
+    equal(({one.topic for one in got}, {one.payload for one in got}), ({"x/jobs/a", "y/jobs/a"}, {one.payload for one in sent}), "jobs")

@@ -29,8 +29,8 @@ def test_the_guide_names_only_settings_and_bridge_options_that_exist(launcher):
     # The first column of a table has the names of the other broker.
     guide = re.sub(r"(?m)^\|[^|]*", "", (DOCS / "from-mosquitto.md").read_text())
     named = set(re.findall(r"(?:`|-c )([a-z]+(?:\.[a-z0-9]+)+)[`=]", guide))
-    assert "mqtt.max.inflight.messages" in named, named
-    equal(named - set(re.findall(r"\w+(?:\.\w+)+", known)), set(), "unknown names")
+    assert "mqtt.replay.enable" in named, named
+    equal(named - {"admin.properties"} - set(re.findall(r"\w+(?:\.\w+)+", known)), set(), "unknown names")
 
 
 def test_a_bridge_takes_the_retained_messages_along(launcher):

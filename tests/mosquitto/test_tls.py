@@ -4,6 +4,7 @@ import fcntl
 import os
 import re
 import signal
+import socket
 import ssl
 import subprocess
 from pathlib import Path
@@ -249,3 +250,15 @@ def test_a_bridge_reaches_a_broker_with_an_old_certificate(launcher, name, exten
     await_log(world, "self-signed certificate in certificate chain")
     client = world.subscriber("#")
     equal({message.topic for message in client.take(1) + client.drain()}, {"good"}, "bridges that received")
+
+
+@pytest.mark.parametrize("provider", ["", "tls.provider=openssl"])
+def test_a_bridge_offers_its_alpn_protocol(launcher, provider):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issue(launcher.directory, "localhost", issue(launcher.directory, "ca", extension=CA), HOST))
+    context.set_alpn_protocols(["other", "x-mqtt"])
+    with context.wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True) as server:
+        server.settimeout(40)
+        bridge = f"cloud mqtts://127.0.0.1:{server.getsockname()[1]} out=t ca.file=ca.pem tls.alpn=x-mqtt {provider}"
+        highwater(launcher, {"mqtt.bridge.files.dir": launcher.directory, "mqtt.bridges": bridge})
+        equal(server.accept()[0].selected_alpn_protocol(), "x-mqtt", "the negotiated protocol")
