@@ -14,6 +14,7 @@ import containers
 import debian
 import helm
 import kafka_images
+import mosquitto
 import secured_cluster
 from machine import IS_EMULATED
 
@@ -24,6 +25,7 @@ CASES = [
     debian.lintian_reports_no_errors,
     debian.systemd_accepts_the_unit_and_rates_it_as_safe,
     debian.the_tarball_installs_as_documented,
+    mosquitto.the_service_starts_from_the_import_of_the_guide,
     containers.the_image_serves_as_an_ordinary_user_and_keeps_its_volume,
     containers.the_compose_file_forms_a_cluster_for_the_host_and_for_containers,
     kafka_images.services_for_kafkas_images_keep_their_data_on_their_volume,
