@@ -54,7 +54,7 @@ impl Remote {
     }
 
     /// Fetches the metadata of `topics`, or of all. `creates` allows their automatic creation. Call it
-    /// after every failure, and when [`Remote::is_outdated`].
+    /// after every failure, and when the link has changed.
     pub(crate) async fn refresh(
         &self,
         topics: Option<&[String]>,
@@ -100,11 +100,6 @@ impl Remote {
         } else {
             LinkError::OtherCluster { expected, found }.into()
         })
-    }
-
-    /// Whether the link has changed since the last [`Remote::refresh`].
-    pub(crate) fn is_outdated(&self) -> bool {
-        self.current.borrow().as_ref().map(|(link, _)| link) != self.context.link().as_ref()
     }
 
     /// The current link, and a client with its addresses and credentials.
