@@ -112,17 +112,22 @@ impl MissedOffsets {
     /// Counts nothing in `state` as recent.
     pub(super) fn new(state: &MetadataState) -> Self {
         let mut missed = Self::default();
-        missed.observe(state, Duration::ZERO);
+        missed.observe(state, &[], Duration::ZERO);
         missed.0.values_mut().for_each(|link| link.recent = 0);
         missed
     }
 
     /// The names of the links that have a warning at `now`, each with its recently missed offsets.
-    pub(super) fn observe(&mut self, state: &MetadataState, now: Duration) -> Vec<(String, u64)> {
+    pub(super) fn observe(
+        &mut self,
+        state: &MetadataState,
+        local: &[BrokerLinkStatus],
+        now: Duration,
+    ) -> Vec<(String, u64)> {
         self.0.retain(|id, _| state.links().get(*id).is_some());
         let recent = state.links().iter().filter_map(|link| {
             let missed = self.0.entry(link.id).or_default();
-            missed.observe(Uncopied::of(state, link).missed_count, now);
+            missed.observe(Uncopied::of(state, link, local).missed_count, now);
             (missed.recent > 0).then(|| (link.definition.name.clone(), missed.recent))
         });
         recent.collect()

@@ -269,7 +269,10 @@ impl Monitor {
         cluster.deletion = retention::DeletionFacts::of(&state, self.broker.peer_clocks());
         let now = self.broker.runtime().mono();
         // With the current state, so that a concurrent caller cannot make an increase count twice.
-        cluster.missed_by_links = self.missed_offsets.lock().observe(&metadata.state(), now);
+        cluster.missed_by_links =
+            self.missed_offsets
+                .lock()
+                .observe(&metadata.state(), &self.links.statuses(), now);
         let own = BrokerFacts::of(&self.broker);
         plant!("health-ignores-isolation" => cluster.lacks_controller = false);
         plant!("health-ignores-isolation" => let own = with_valid_lease(own));

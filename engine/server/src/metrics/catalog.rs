@@ -176,7 +176,7 @@ metrics! {
     LinkLooped: Counter "link_looped_records_total" [link]
         "Records that this broker did not push, because they had already been in the other cluster.";
     LinkMissed: Gauge "link_missed_offsets" [link]
-        "Offsets of the link's current topics that were deleted before they were copied. Every broker reports the total.";
+        "Offsets of the link's current topics that were deleted before they were copied. Every broker reports the total, and the leader first.";
     LinkSkipped: Gauge "link_skipped_records" [link]
         "Rejected records of those topics that an operator has skipped. Every broker reports the total.";
 

@@ -8,7 +8,7 @@ use super::{Metric as M, Scrape};
 
 pub(super) fn add(scrape: &mut Scrape, state: &MetadataState, statuses: &[BrokerLinkStatus]) {
     for link in state.links().iter() {
-        let (name, uncopied) = (&link.definition.name, Uncopied::of(state, link));
+        let (name, uncopied) = (&link.definition.name, Uncopied::of(state, link, statuses));
         scrape.count(M::LinkMissed, &[name], uncopied.missed_count);
         scrape.count(M::LinkSkipped, &[name], uncopied.skipped_count);
         let Some(status) = statuses.iter().find(|status| status.name == *name) else {
