@@ -40,7 +40,7 @@ pub(crate) struct LinkContext {
     pub(crate) mirror: mirror::Shared,
     /// `None` without a rate limit.
     bucket: Lock<Option<TokenBucket>>,
-    /// The last [`StoredProgress::sequence`]. A restart begins a new leader epoch.
+    /// The last [`StoredProgress::sequence`].
     sequence: AtomicU64,
     is_stopping: AtomicBool,
     stopped: Notify,
@@ -147,7 +147,7 @@ impl LinkContext {
         &self,
         partitions: Vec<(TopicIdPartition, LeaderEpoch, LinkProgress)>,
     ) -> BTreeSet<TopicIdPartition> {
-        let sequence = self.sequence.fetch_add(1, Ordering::Relaxed) + 1;
+        let sequence = self.next_sequence(partitions.iter().map(|(key, ..)| *key));
         let versioned = partitions.into_iter().map(|(key, leader_epoch, progress)| {
             (
                 key,
@@ -169,6 +169,16 @@ impl LinkContext {
             .iter()
             .filter(|(key, new)| state.links().progress(link, *key) == Some(new));
         stored.map(|(key, _)| *key).collect()
+    }
+
+    /// A sequence above those that are stored for `partitions`. They may be from an earlier process in
+    /// the same leader epoch, because a single node keeps its epochs if it starts on a full disk.
+    fn next_sequence(&self, partitions: impl Iterator<Item = TopicIdPartition>) -> u64 {
+        let state = self.broker.metadata().state();
+        let stored = partitions.filter_map(|key| state.links().progress(self.id, key));
+        let highest = stored.map(|stored| stored.sequence).max().unwrap_or(0);
+        self.sequence.fetch_max(highest, Ordering::Relaxed);
+        self.sequence.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Sends `request` to the controller, and waits until the local metadata has the index that it
