@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use highwater_frontend_kafka::peer::*;
 use highwater_frontend_mqtt::peer::*;
+use highwater_link::peer::*;
 use highwater_log::Log;
 use highwater_protocol_admin::health::DescribeHealth;
+use highwater_protocol_admin::links::*;
 use highwater_protocol_admin::*;
 use highwater_protocol_kafka::message::produce_response;
 use highwater_protocol_peer::*;
