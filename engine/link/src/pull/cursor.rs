@@ -269,6 +269,9 @@ impl Cursor {
             self.stop_truncated(epoch, end_offset);
         } else if let Some(copied) = self.copied_epoch().filter(|copied| epoch < *copied) {
             self.phase = Phase::Compare(copied);
+        } else if self.validated_epoch() != Some(epoch) {
+            // The log ends with deleted offsets, and the leader that reported them has written nothing.
+            self.confirm_leader();
         }
     }
 

@@ -222,3 +222,14 @@ fn a_source_without_epochs_is_truncated_once_the_position_has_stayed_above_its_e
     find_start(&mut cursor, 5, NOW + OUT_OF_RANGE_TIMEOUT);
     assert_eq!(cursor.stopped(), truncated(5));
 }
+
+#[test]
+fn a_new_leader_is_confirmed_if_the_log_ends_with_deleted_offsets() {
+    let mut cursor = copied();
+    find_start(&mut cursor, 30, NOW);
+    copy(&mut cursor, 30..30, &[]);
+    lead(&mut cursor, Some(5));
+    validate(&mut cursor, 4, epoch_end(3, 30));
+    let confirmed = cursor.unstored().and_then(|new| new.source_leader_epoch);
+    assert_eq!(confirmed, Some(LeaderEpoch(5)));
+}
