@@ -19,6 +19,11 @@ use crate::report::Outcome;
 const DIFFERENT_ACLS: &str = "another listener gives the same clients other rights, but ACLs apply to all \
     listeners here. Give both the same acl_file, or remove one of them";
 
+const ONLY_IMPORTED_USERS: &str = "A user that you add later, or that a login hook admits, may use no topic until \
+    you allow it: highwater acl allow USER all 'mqtt:#'";
+
+const LOGIN_HOOK: &str = "login.hook.url";
+
 /// The users and the ACLs of the cluster.
 #[derive(Default)]
 pub(crate) struct Access {
@@ -87,8 +92,12 @@ impl Access {
         if matches!(for_named, Some(None)) {
             // An allow for `*` does not apply to a client id with + or #.
             access.unrestricted.extend(access.users.keys().cloned());
-            if !matches!(for_anonymous, Some(Some(_))) {
+            // `*` would include the users of a login hook, so it is only for names that no file lists.
+            if has_only_passwords {
+                context.notes.push(ONLY_IMPORTED_USERS.to_owned());
+            } else if !matches!(for_anonymous, Some(Some(_))) {
                 access.unrestricted.push(WILDCARD.to_owned());
+                report_unrestricted_wildcard(context);
             }
         }
         access.acls.extend(
@@ -127,6 +136,20 @@ impl Access {
         names
             .find(is_unused)
             .expect("there are more names than users")
+    }
+}
+
+/// Reports that `*` may use every topic, which leaves nothing to restrict the users of a login hook.
+fn report_unrestricted_wildcard(context: &mut Context<'_>) {
+    let text = "A listener has neither a list of users nor an acl_file, so every user may use all topics, also \
+                those of a login hook. To restrict them, import with an acl_file.";
+    let mut settings = context.options.settings.iter();
+    if settings.any(|(key, _)| key == LOGIN_HOOK) {
+        context
+            .report
+            .add(LOGIN_HOOK, Outcome::Stops, text.to_owned());
+    } else {
+        context.notes.push(text.to_owned());
     }
 }
 

@@ -65,6 +65,8 @@ const SHORT: Value = Value::Limit {
     max: 65_535,
     extra: 0,
 };
+/// The options that load a plugin.
+pub(crate) const PLUGINS: &str = "plugin auth_plugin global_plugin plugin_load plugin_use";
 const OFF: &str = "false 0";
 const ON: &str = "true 1";
 
@@ -106,8 +108,9 @@ static DIRECTIVES: &[Directive] = &[
     row(Global, "enable_control_api", NotKept("there are no $CONTROL topics; use the command line or the console", OFF)),
     row(Global, "clientid_prefixes", Stops("a client without a client id cannot be rejected here. Remove the line, and restrict the \
         other clients after the import: highwater acl allow '*' connect 'client-id:PREFIX*'", "")),
-    row(Global, "plugin auth_plugin global_plugin plugin_load plugin_use", Stops("there are no plugins, and this one may decide who has \
-        access. Replace it with password_file and acl_file, or with a login hook after the import", "")),
+    row(Global, PLUGINS, Stops("there are no plugins, and this one may decide who has access. Replace the line with \
+        allow_anonymous false, a password_file and an acl_file. If your own service has the passwords, use empty files, add \
+        -c login.hook.url=URL, and grant rights after the import with highwater acl allow", "")),
     row(Global, "plugin_opt_* auth_opt_* auth_plugin_deny_special_chars", NoEffect("it configures a plugin")),
 
     row(Security, "allow_anonymous password_file acl_file", Translated),

@@ -6,6 +6,7 @@ mod tls;
 use highwater_metadata::acl::Identity;
 
 use crate::context::Context;
+use crate::directives::PLUGINS;
 use crate::lines::Line;
 use crate::sections::{Section, Sections};
 
@@ -68,6 +69,9 @@ pub(crate) fn translate<'a>(
     sections: &Sections<'a>,
 ) -> Vec<Listener<'a>> {
     let mut listeners = Vec::new();
+    let has_plugin = PLUGINS
+        .split(' ')
+        .any(|name| sections.global.get(name).is_some());
     for (index, section) in sections.listeners.iter().enumerate() {
         let first_line = ["listener", "port", "bind_address"]
             .into_iter()
@@ -90,6 +94,7 @@ pub(crate) fn translate<'a>(
             section,
             security,
             first_line,
+            has_plugin,
             is_local_only: first_line.is_none() && !context.options.is_version_1,
         };
         let listener = builder.build(context, index + 1, &listeners);
@@ -110,6 +115,8 @@ struct Builder<'s, 'a> {
     security: &'s Section<'a>,
     /// The line that starts it; `None` if the configuration names no listener.
     first_line: Option<&'a Line>,
+    /// Whether a plugin may check the logins.
+    has_plugin: bool,
     /// Since 2.0, mosquitto serves only its own machine unless a listener is configured.
     is_local_only: bool,
 }
@@ -194,8 +201,10 @@ impl<'a> Builder<'_, 'a> {
         }
         let password_file = self.security.get("password_file");
         let is_version_1 = context.options.is_version_1;
-        let is_open_by_default =
-            is_version_1 && password_file.is_none() && self.security.get("psk_file").is_none();
+        let is_open_by_default = is_version_1
+            && !self.has_plugin
+            && password_file.is_none()
+            && self.security.get("psk_file").is_none();
         let allows_anonymous = context
             .flag(self.anonymous_line())
             .unwrap_or(self.is_local_only || is_open_by_default);
@@ -205,15 +214,18 @@ impl<'a> Builder<'_, 'a> {
             Some(line) => UserNames::Password(line),
             None if allows_anonymous && uses_names => UserNames::Trusted,
             None if allows_anonymous => UserNames::Ignored,
+            // The plugin's line stops the import, and has the advice.
+            None if self.has_plugin => return None,
             None => {
                 let line = self
                     .anonymous_line()
                     .filter(|_| is_version_1 || self.first_line.is_none());
                 if let Some(line) = line {
-                    context.stop(line, "without a password_file, no client could connect here. Add one, or allow anonymous clients");
+                    context.stop(line, "without a password_file, no client could connect here. Add one; with a login hook, it may be empty");
                 } else if let Some(line) = self.first_line {
                     context.omit(line, "mosquitto 2 rejects every client here, because there is neither a password_file nor \
-                                        allow_anonymous true. For mosquitto 1.6, add --mosquitto-version 1.6");
+                                        allow_anonymous true. If a plugin checked the logins, add a password_file; with a login hook, \
+                                        it may be empty. If this is mosquitto 1.6 and open to everyone, add --mosquitto-version 1.6");
                 }
                 return None;
             }

@@ -39,7 +39,7 @@ fn the_files_of_two_listeners_are_combined_only_if_nobody_gains_a_right() {
         "allow_anonymous true; password_file one; acl_file guests",
     );
     for (first, second, expected) in [
-        ("password_file one", "password_file one", Some("* #, ann #")),
+        ("password_file one", "password_file one", Some("ann #")),
         ("password_file one", "password_file two", None),
         (
             "password_file one; acl_file users",
@@ -113,4 +113,49 @@ fn neither_a_password_nor_a_certificate_makes_a_client_the_super_user() {
     ] {
         assert_eq!(mapping.user_of(subject).as_deref(), user, "{subject}");
     }
+}
+
+/// The report and the results for the lines `main`, which are separated by `; `.
+pub(super) fn described(main: &str, options: &Options) -> String {
+    describe(with_files(&main.replace("; ", "\n")).as_bytes(), options)
+}
+
+#[test]
+fn the_users_of_a_login_hook_get_no_topic_from_the_import() {
+    let with_hook = Options {
+        settings: vec![(
+            "login.hook.url".to_owned(),
+            "http://127.0.0.1:8000/".to_owned(),
+        )],
+        ..options()
+    };
+    for is_version_1 in [false, true] {
+        let options = Options {
+            is_version_1,
+            ..with_hook.clone()
+        };
+        for files in ["password_file empty", "password_file empty; acl_file empty"] {
+            let text = described(&format!("listener 1; {files}; ==> empty"), &options);
+            assert!(
+                text.contains("MQTT_1:SASL_PLAINTEXT") && text.ends_with("[ACLs]\n\n"),
+                "{text}"
+            );
+        }
+        let text = described("listener 1; auth_plugin x.so", &options);
+        assert!(
+            text.contains("-c login.hook.url")
+                && !text.contains("1.6")
+                && !text.contains("everyone"),
+            "{text}"
+        );
+    }
+    let certificates = "password_file one; listener 1; listener 2; certfile pem; keyfile pem; cafile pem; \
+                        require_certificate true; use_identity_as_username true";
+    let text = described(certificates, &options());
+    assert!(
+        text.contains("allow User:* all mqtt:#") && text.contains("those of a login hook"),
+        "{text}"
+    );
+    let text = described(certificates, &with_hook);
+    assert!(text.contains("login.hook.url:\n    STOPS"), "{text}");
 }
