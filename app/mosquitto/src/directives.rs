@@ -33,7 +33,7 @@ pub(crate) enum Rule {
     NoEffect(&'static str),
     /// Why it is not kept, unless its value is one of the words, which describe Highwater too.
     NotKept(&'static str, &'static str),
-    /// The same, for a line without which Highwater could admit or reveal more than mosquitto.
+    /// The same, for a line that restricts who may connect, or which topics a client may use.
     Stops(&'static str, &'static str),
 }
 
@@ -70,6 +70,12 @@ pub(crate) const PLUGINS: &str = "plugin auth_plugin global_plugin plugin_load p
 const OFF: &str = "false 0";
 const ON: &str = "true 1";
 
+const CONNECTION_LIMIT: Rule = NotKept(
+    "max.connections also counts Kafka clients and highwater commands, and at that limit a new client can \
+     replace a connected one. Set it yourself, well above the number of devices",
+    "-1 0",
+);
+
 const fn packet_limit(extra: i64) -> Rule {
     let (min, max) = (1 << 10, 48 << 20);
     Setting("mqtt.max.packet.bytes", Value::Limit { min, max, extra })
@@ -89,7 +95,7 @@ static DIRECTIVES: &[Directive] = &[
     row(Global, "message_size_limit", packet_limit(4 << 10)),
     row(Global, "persistent_client_expiration", Setting("mqtt.max.session.expiry.seconds", Value::Period)),
     row(Global, "queue_qos0_messages", Setting("mqtt.queue.qos0.messages", Value::Flag)),
-    row(Global, "global_max_connections", Setting("max.connections", COUNT)),
+    row(Global, "global_max_connections", CONNECTION_LIMIT),
     row(Global, "global_max_clients", Setting("mqtt.max.sessions", COUNT)),
     row(Global, "autosave_interval autosave_on_changes", NoEffect("every message is fsynced before it is acknowledged")),
     row(Global, "max_queued_messages max_queued_bytes", NoEffect("sessions read the log, so only log.retention.ms and mqtt.retention.bytes limit what waits for them")),
@@ -115,10 +121,11 @@ static DIRECTIVES: &[Directive] = &[
 
     row(Security, "allow_anonymous password_file acl_file", Translated),
     row(Security, "psk_file", NoEffect("it applies only to a listener with psk_hint")),
-    row(Security, "allow_zero_length_clientid", NotKept("a client that may connect may also leave its client id to the broker", ON)),
+    row(Security, "allow_zero_length_clientid", Stops("a client that may connect may also leave its client id to the broker. \
+        Remove the line if that is acceptable", ON)),
     row(Security, "auto_id_prefix listener_auto_id_prefix", NotKept("assigned client ids start with highwater-", "")),
 
-    row(Listener, "listener port bind_address bind_interface socket_domain protocol max_connections listener_allow_anonymous
+    row(Listener, "listener port bind_address bind_interface socket_domain protocol listener_allow_anonymous
                    use_username_as_clientid certfile keyfile cafile capath crlfile require_certificate
                    use_identity_as_username use_subject_as_username", Translated),
     row(Listener, "ciphers", Setting("ssl.openssl.ciphers", Value::Text)),
@@ -128,6 +135,7 @@ static DIRECTIVES: &[Directive] = &[
     row(Listener, "max_topic_alias", NoEffect("a client may always use 64 topic aliases")),
     row(Listener, "max_topic_alias_broker", NoEffect("the broker sends topic names in full")),
     row(Listener, "ciphers_tls1.3", NotKept("TLS 1.3 has OpenSSL's default cipher suites", "")),
+    row(Listener, "max_connections", CONNECTION_LIMIT),
     row(Listener, "max_qos", NotKept("clients may use every QoS", "2")),
     row(Listener, "http_dir", NotKept("the listener serves no files; use a web server", "")),
     row(Listener, "disable_client_cert_date_checks", NotKept("expired client certificates are rejected", OFF)),

@@ -25,8 +25,6 @@ pub(crate) struct Listener<'a> {
     pub(crate) authenticates: bool,
     pub(crate) replaces_client_id: bool,
     pub(crate) acl_file: Option<&'a Line>,
-    /// `None` for no limit.
-    pub(crate) max_connections: Option<(&'a Line, i64)>,
 }
 
 /// Where a listener takes user names from.
@@ -145,7 +143,6 @@ impl<'a> Builder<'_, 'a> {
             format!("MQTT_{port}{suffix}_IPV6"),
         ];
         let has_passwords = matches!(user_names, UserNames::Password(_));
-        let max_connections = self.section.get("max_connections");
         let listener = Listener {
             port,
             bindings: names.into_iter().zip(addresses).collect(),
@@ -161,7 +158,6 @@ impl<'a> Builder<'_, 'a> {
             authenticates: tls.requires_certificate || has_passwords && !admits_anonymous,
             replaces_client_id,
             acl_file: self.security.get("acl_file"),
-            max_connections: max_connections.and_then(|line| Some((line, context.number(line)?))),
         };
         tls.apply(context, &listener);
         self.apply(context, &listener);

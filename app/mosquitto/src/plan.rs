@@ -103,7 +103,6 @@ pub fn plan<'a>(
     allow_unrestricted(&mut context, &mut access, &database, &bridges, &bridge_user);
     context.set("super.users", format!("User:{admin}"));
     write_listeners(&mut context, &listeners, [&admin, &bridge_user]);
-    limit_connections(&mut context, &listeners);
     let source = state::Source {
         path: &database_path,
         database: &database,
@@ -174,39 +173,6 @@ fn set_lower(context: &mut Context<'_>, key: &str, value: String) -> String {
     let is_lower = |old: &&String| old.parse::<i64>().ok() < value.parse().ok();
     let lower = context.settings.get(key).filter(is_lower).cloned();
     context.set(key, lower.unwrap_or(value))
-}
-
-/// There is one limit for all listeners, so it needs one for each.
-fn limit_connections(context: &mut Context<'_>, listeners: &[Listener<'_>]) {
-    let limit_of = |listener: &Listener<'_>| {
-        listener
-            .max_connections
-            .map(|(_, count)| count)
-            .filter(|count| *count > 0)
-    };
-    let total = listeners.iter().try_fold(0, |total: i64, listener| {
-        Some(total.saturating_add(limit_of(listener)?))
-    });
-    for (line, count) in listeners
-        .iter()
-        .filter_map(|listener| listener.max_connections)
-    {
-        match total {
-            _ if count < 1 => context.keep(line, "no limit"),
-            Some(total) => {
-                let result = set_lower(
-                    context,
-                    "max.connections",
-                    total.min(i32::MAX.into()).to_string(),
-                );
-                context.keep(line, format!("{result}, for all listeners together"));
-            }
-            None => context.omit(
-                line,
-                "max.connections applies to all listeners together, and another one has no limit",
-            ),
-        }
-    }
 }
 
 fn checks_publishers(context: &mut Context<'_>, global: &Section<'_>) -> bool {

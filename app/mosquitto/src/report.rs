@@ -9,7 +9,8 @@ pub enum Outcome {
     NoEffect,
     /// Highwater does the same.
     Kept,
-    /// Highwater behaves differently, but admits no one whom mosquitto rejects.
+    /// Highwater behaves differently, or lacks a limit on load or on a protocol feature. Nobody
+    /// gains a login or a topic.
     NotKept,
     /// The import cannot run until the operator has acted.
     Stops,

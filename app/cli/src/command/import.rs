@@ -23,7 +23,9 @@ Examples:
 
 Stop mosquitto first; its files are only read. Imports listeners, users, ACLs, bridges, retained
 messages and stored sessions, and writes the settings and the data of the packaged service. A line
-that restricts access and cannot be kept stops the import, and the exit code is then 1.
+that restricts who may connect or which topics they may use, and cannot be kept, stops the import;
+the exit code is then 1. Limits on load or protocol features, such as max_connections and max_qos,
+are reported as not kept.
 
 Stop Kafka first; its directories are only read. Imports records with their offsets, timestamps,
 leader epochs, producers and transactions, topic settings and committed offsets. Does not import

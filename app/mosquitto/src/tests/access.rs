@@ -159,3 +159,25 @@ fn the_users_of_a_login_hook_get_no_topic_from_the_import() {
     let text = described(certificates, &with_hook);
     assert!(text.contains("login.hook.url:\n    STOPS"), "{text}");
 }
+
+#[test]
+fn a_restriction_of_access_stops_the_import_and_another_limit_is_not_kept() {
+    for (line, label) in [
+        ("allow_zero_length_clientid false", "STOPS"),
+        ("allow_zero_length_clientid true", "no effect"),
+        ("sys_interval 0", "STOPS"),
+        ("retain_available false", "not kept"),
+        ("max_qos 0", "not kept"),
+        ("max_connections 2", "not kept"),
+        ("max_connections -1", "no effect"),
+        ("global_max_connections 2", "not kept"),
+    ] {
+        let text = described(
+            &format!("listener 1; allow_anonymous true; {line}"),
+            &options(),
+        );
+        assert!(text.contains(&format!("{line}\n    {label}")), "{text}");
+        // At that limit, a command of the operator would disconnect a device.
+        assert!(!text.contains("max.connections="), "{text}");
+    }
+}
