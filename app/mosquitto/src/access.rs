@@ -42,11 +42,19 @@ impl Access {
             users: read_users(context, listeners),
             ..Self::default()
         };
+        let trusting = Vec::from_iter(
+            listeners
+                .iter()
+                .filter(|listener| matches!(listener.user_names, UserNames::Trusted)),
+        );
+        for listener in &trusting {
+            access.report_trusted_names(context, listener);
+        }
         let mut files = BTreeMap::new();
         for line in listeners.iter().filter_map(|listener| listener.acl_file) {
             let acls = files
                 .entry(&line.value)
-                .or_insert_with(|| read_acls(context, line));
+                .or_insert_with(|| read_acls(context, line, !trusting.is_empty()));
             context.keep(
                 line,
                 format!("ACLs ({}), with mqtt.acl.mode=mosquitto", acls.len()),
@@ -108,6 +116,21 @@ impl Access {
                 .flatten(),
         );
         access
+    }
+
+    /// Reports the user names that `listener`, which checks no password, treats unlike mosquitto.
+    fn report_trusted_names(&self, context: &mut Context<'_>, listener: &Listener<'_>) {
+        let place = format!("port {}", listener.port);
+        if !self.users.is_empty() {
+            let why = "it checks no passwords, so it rejects the users of the password_file, even with the correct \
+                       password. Move them to a port with passwords, or give this listener the same password_file";
+            context.report.add(&place, Outcome::NotKept, why.to_owned());
+        }
+        if listener.admits_anonymous && listener.acl_file.is_some() {
+            context.notes.push(format!(
+                "On {place}, the user name ANONYMOUS gives the rights of a client without a user name."
+            ));
+        }
     }
 
     /// Gives the unrestricted users every topic name that does not start with `$`, and those with
@@ -237,8 +260,11 @@ fn read_passwords(context: &mut Context<'_>, line: &Line) -> BTreeMap<String, Cr
     users
 }
 
-fn read_acls(context: &mut Context<'_>, line: &Line) -> BTreeSet<Acl> {
+/// `trusts_names` is whether a listener accepts user names without a proof.
+fn read_acls(context: &mut Context<'_>, line: &Line, trusts_names: bool) -> BTreeSet<Acl> {
     let mut acls = BTreeSet::new();
+    let reserved =
+        password_file::check_user(Identity::ANONYMOUS).expect_err("the name is reserved");
     for (number, translated) in acl_file::translate(&read_text(context, line)) {
         let (outcome, why) = match translated {
             Ok(acl) => {
@@ -249,6 +275,10 @@ fn read_acls(context: &mut Context<'_>, line: &Line) -> BTreeSet<Acl> {
                 Outcome::NoEffect,
                 "mosquitto ignores a rule with $share/ too".to_owned(),
             ),
+            // That user could still connect, and would get the rights of anonymous clients.
+            Err(Untranslated::Skipped(why)) if trusts_names && why == reserved => {
+                (Outcome::Stops, why)
+            }
             Err(Untranslated::Skipped(why)) => (Outcome::NotKept, why),
             Err(Untranslated::Fatal(why)) => (Outcome::Stops, why),
         };

@@ -181,3 +181,41 @@ fn a_restriction_of_access_stops_the_import_and_another_limit_is_not_kept() {
         assert!(!text.contains("max.connections="), "{text}");
     }
 }
+
+#[test]
+fn the_report_names_an_open_port_that_rejects_users_with_a_password() {
+    for (acl_file, is_reported) in [("; acl_file users", true), ("", false)] {
+        let main = format!(
+            "per_listener_settings true; listener 1; password_file one{acl_file}; listener 2; allow_anonymous true{acl_file}"
+        );
+        let text = described(&main, &options());
+        assert!(!text.contains("STOPS"), "{text}");
+        assert_eq!(
+            text.contains("port 2:\n    not kept: it checks no passwords"),
+            is_reported,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_user_named_anonymous_stops_the_import_if_it_could_still_connect() {
+    for (logins, label) in [
+        ("allow_anonymous true", "STOPS"),
+        ("password_file one", "not kept"),
+    ] {
+        let main = format!(
+            "listener 1; {logins}; acl_file own; ==> own; topic a; user ANONYMOUS; topic b"
+        );
+        let text = described(&main, &options());
+        assert!(text.contains(&format!("own:3:\n    {label}")), "{text}");
+    }
+    let text = described(
+        "listener 1; allow_anonymous true; acl_file guests",
+        &options(),
+    );
+    assert!(
+        text.contains("On port 1, the user name ANONYMOUS"),
+        "{text}"
+    );
+}
