@@ -88,12 +88,27 @@ impl Context<'_> {
         self.report.set(line.index, Outcome::Stops, why.into());
     }
 
-    /// Reports stored data that cannot be imported.
+    /// Reports a part of the stored data that cannot be imported.
     pub(crate) fn lose(&mut self, place: &str, what: String) {
+        self.report_loss(place, what, "To import the rest, add --salvage");
+    }
+
+    /// Reports that nothing of the database `path` can be imported.
+    pub(crate) fn lose_database(&mut self, path: &str, why: &str) {
+        let what =
+            format!("{why}. None of its retained messages, sessions and queues can be imported");
+        self.report_loss(
+            path,
+            what,
+            "To import only the configuration, users and ACLs, add --salvage",
+        );
+    }
+
+    fn report_loss(&mut self, place: &str, what: String, advice: &str) {
         if self.options.salvage {
             self.report.add(place, Outcome::NotKept, what);
         } else {
-            let why = format!("{what}. To import the rest, add --salvage");
+            let why = format!("{what}. {advice}");
             self.report.add(place, Outcome::Stops, why);
         }
     }

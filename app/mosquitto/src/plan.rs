@@ -214,7 +214,7 @@ fn read_database<'a>(
             return Default::default();
         }
         Err(error) => {
-            context.lose(&path, unreadable(&path, &error));
+            context.lose_database(&path, &unreadable(&path, &error));
             return Default::default();
         }
     }
@@ -228,7 +228,7 @@ fn read_database<'a>(
             (path, database)
         }
         Err(error) => {
-            context.lose(&path, error.to_string());
+            context.lose_database(&path, &error.to_string());
             Default::default()
         }
     }

@@ -153,3 +153,21 @@ fn mutated_files_cause_no_panic() {
         }
     }
 }
+
+#[test]
+fn the_report_says_that_salvage_keeps_nothing_of_an_unreadable_database() {
+    for database in ["", "; ==> mosquitto.db; garbage"] {
+        for salvage in [false, true] {
+            let options = Options {
+                salvage,
+                ..options()
+            };
+            let text = access::described(&format!("persistence true{database}"), &options);
+            assert!(
+                text.contains("None of its retained messages") && !text.contains("the rest"),
+                "{text}"
+            );
+            assert_eq!(text.contains("add --salvage"), !salvage, "{text}");
+        }
+    }
+}
