@@ -22,6 +22,7 @@ mod lines;
 mod listeners;
 pub mod password_file;
 mod plan;
+mod ports;
 mod report;
 mod sections;
 mod state;

@@ -16,7 +16,7 @@ use crate::database::Database;
 use crate::listeners::{self, Listener, UserNames};
 use crate::report::{Outcome, Report};
 use crate::sections::{Section, Sections};
-use crate::{lines, state};
+use crate::{lines, ports, state};
 
 /// The settings of every import: nothing is open without an ACL, and clients see what they did.
 const BASE_SETTINGS: [(&str, &str); 7] = [
@@ -118,6 +118,7 @@ pub fn plan<'a>(
     global.ignore_rest(&mut context, "nothing that is imported depends on it");
     sections.listeners[0].ignore_rest(&mut context, "its listener is not imported");
     context.settings.extend(options.settings.iter().cloned());
+    ports::check(&mut context);
     assert!(
         context
             .report

@@ -171,3 +171,32 @@ fn the_report_says_that_salvage_keeps_nothing_of_an_unreadable_database() {
         }
     }
 }
+
+#[test]
+fn two_listeners_on_one_port_stop_the_import() {
+    for (listeners, http_address, advice) in [
+        ("listener 9092", "127.0.0.1:9640", Some("--kafka")),
+        (
+            "listener 9640 0.0.0.0; protocol websockets",
+            "localhost:9640",
+            Some("--http"),
+        ),
+        ("listener 1 127.0.0.1", "[::]:1", Some("--http")),
+        ("listener 1", "127.0.0.1:9092", Some("--http")),
+        (
+            "listener 1; listener 1 127.0.0.1",
+            "127.0.0.1:9640",
+            Some("Change the port"),
+        ),
+        ("listener 9092 192.0.2.1", "127.0.0.1:0", None),
+        ("listener 1 0.0.0.0", "[::1]:1", None),
+    ] {
+        let options = Options {
+            http_address: http_address.to_owned(),
+            ..options()
+        };
+        let text = access::described(&format!("allow_anonymous true; {listeners}"), &options);
+        assert_eq!(text.contains("STOPS"), advice.is_some(), "{text}");
+        assert!(advice.is_none_or(|advice| text.contains(advice)), "{text}");
+    }
+}
