@@ -67,7 +67,7 @@ encoded! {
         pub committed_end: Offset,
         /// The log end offset.
         pub end: Offset,
-        /// Whether the leader has compared its log with the source's.
+        /// Whether the leader has compared its log with the source's, on a connection that still works.
         pub knows_source: bool,
         /// Why it copies nothing until an operator acts.
         pub problem: Option<String>,

@@ -126,6 +126,12 @@ impl Connection {
         self.shared().state.borrow().failure.is_some()
     }
 
+    /// Whether `other` is a clone of this handle.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Closes the connection for all clones. Outstanding requests fail.
     pub fn close(&self) {
         self.0.close();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_broker::access::Router;
+use highwater_protocol_admin::links::PartitionLinkStatus;
 use highwater_types::{BrokerId, EpochEnd, LeaderEpoch, Offset, PullStop, TopicIdPartition};
 
 use super::mirrored_topics::{MirroredTopics, TopicFault, keys_of, pull_progress};
@@ -17,6 +18,9 @@ use crate::remote::RemoteView;
 
 /// How long a local leader may take to respond. It reads only its memory.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Below the quiet period of a promotion, so that the source has responded to the leader within it.
+const CONTACT_AGE_MAX_MS: u64 = 4_000;
 
 /// Why the source's offsets do not apply to a mirrored partition now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,11 +65,16 @@ pub(crate) fn describe_ends(
             start: offsets.start,
             committed_end: offsets.high_watermark,
             end: offsets.end,
-            knows_source: status.is_some_and(|status| status.lag_records.is_some()),
+            knows_source: status.copied().is_some_and(knows_source),
             problem: problem.map(|problem| problem.message.clone()),
         })
     };
     partitions.iter().map(describe).collect()
+}
+
+/// Whether the leader with `status` has validated the source on a connection that still works.
+fn knows_source(status: &PartitionLinkStatus) -> bool {
+    status.lag_records.is_some() && status.problem.is_none() && status.lag_ms < CONTACT_AGE_MAX_MS
 }
 
 /// Asks the local leaders of `partitions`. Omits those without a response.
@@ -197,7 +206,29 @@ impl From<PullStop> for PartitionFault {
 
 #[cfg(test)]
 mod tests {
+    use highwater_protocol_admin::links::LinkProblem;
+
     use super::*;
+
+    #[test]
+    fn a_leader_knows_the_source_only_while_its_validated_connection_works() {
+        let knows = |lag_records, lag_ms, problem: Option<&str>| {
+            knows_source(&PartitionLinkStatus {
+                topic: "t".to_owned(),
+                partition: 0,
+                position: Offset(1),
+                lag_records,
+                lag_ms,
+                missed_count: 0,
+                skipped_count: 0,
+                problem: problem.map(LinkProblem::passing),
+            })
+        };
+        assert!(knows(Some(0), 0, None));
+        assert!(!knows(None, 0, None));
+        assert!(!knows(Some(0), 0, Some("the requests fail")));
+        assert!(!knows(Some(0), CONTACT_AGE_MAX_MS, None));
+    }
 
     #[test]
     fn the_source_must_have_the_last_copied_epoch_up_to_the_local_end() {

@@ -11,6 +11,7 @@ use highwater_types::{EpochEnd, LeaderEpoch, Offset, PullProgress, PullStop, Sou
 use uuid::Uuid;
 
 use super::epochs;
+use super::last_record::{Comparison, LastRecord};
 
 /// One response adds at most this many epochs, so that the history keeps those of the log's end.
 const NEW_EPOCHS_MAX: usize = epochs::ENTRIES_MAX / 4;
@@ -18,6 +19,9 @@ const NEW_EPOCHS_MAX: usize = epochs::ENTRIES_MAX / 4;
 /// Without leader epochs, a deposed leader cannot be told from a truncated log, except that it goes
 /// away. This is three times the session timeout of a Kafka broker.
 const OUT_OF_RANGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A leader that returns no batch at the last copied record for this long is taken to have none.
+const OMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The leader of a partition at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,13 +33,17 @@ pub(super) struct SourceLeader {
     pub(super) topic_id: Uuid,
 }
 
-/// A request to the source's leader.
+/// A request to the source's leader, or a read that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Query {
     /// OffsetForLeaderEpoch for this epoch.
     EpochEnd(LeaderEpoch),
     /// ListOffsets for the earliest offset.
     LogStart,
+    /// Read the last record of the local log, once the log end is committed.
+    LastRecord,
+    /// Fetch this record, to compare it.
+    Record(LastRecord),
     /// Fetch from this offset.
     Fetch(Offset),
 }
@@ -65,6 +73,7 @@ pub(super) struct Accepted {
 ///                            |        ^
 ///                            +-> Resume
 /// ```
+/// After each validation, `Fetch` begins with a comparison of the last copied record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// The leader may have lost what was copied.
@@ -105,6 +114,11 @@ pub(super) struct Cursor {
     /// Whether `leader` has confirmed the position by an epoch.
     has_epochs: bool,
     out_of_range_since: Option<Duration>,
+    /// A local log end offset, and the last record below it.
+    last_record: (Offset, Option<LastRecord>),
+    /// Whether that record was compared with the source's since the last [`Cursor::revalidate`].
+    is_compared: bool,
+    omitted_since: Option<Duration>,
 }
 
 impl Cursor {
@@ -127,6 +141,9 @@ impl Cursor {
             source: None,
             has_epochs: false,
             out_of_range_since: None,
+            last_record: (Offset::ZERO, None),
+            is_compared: false,
+            omitted_since: None,
         };
         if cursor.progress.is_none() && cursor.end() > Offset::ZERO {
             cursor.stop(PullStop::HasOwnRecords);
@@ -217,9 +234,10 @@ impl Cursor {
         is_changed
     }
 
-    /// Call it after any error: the leader may have restarted, and lost records.
+    /// Call it after any error and on a new connection: the leader may have restarted, and lost records.
     pub(super) fn revalidate(&mut self) {
         (self.phase, self.pending, self.source) = (Phase::Validate, None, None);
+        (self.is_compared, self.omitted_since) = (false, None);
     }
 
     /// The next request; `None` without a leader, and while a store or an append must come first.
@@ -236,15 +254,58 @@ impl Cursor {
                 Some(epoch) => Query::EpochEnd(epoch),
                 None => {
                     (self.phase, self.has_epochs) = (Phase::Fetch, false);
-                    Query::Fetch(self.end())
+                    self.compare_or_fetch()
                 }
             },
             Phase::Compare(_) => Query::Fetch(Offset(self.end().0 - 1)),
-            Phase::Fetch => Query::Fetch(self.fetched_end),
+            Phase::Fetch => self.compare_or_fetch(),
             Phase::FindStart => Query::LogStart,
             Phase::Resume(start) => Query::Fetch(start),
         });
         self.pending
+    }
+
+    fn compare_or_fetch(&mut self) -> Query {
+        match self.last_record {
+            _ if self.is_compared => {}
+            (end, _) if end != self.end() => return Query::LastRecord,
+            (_, Some(last)) => return Query::Record(last),
+            (_, None) => self.is_compared = true,
+        }
+        Query::Fetch(self.fetched_end)
+    }
+
+    /// Handles the result of [`Query::LastRecord`] for a log that ended at `end`.
+    pub(super) fn on_last_record(&mut self, end: Offset, last: Option<LastRecord>) {
+        self.last_record = (end, last);
+    }
+
+    /// Handles the response to [`Query::Record`].
+    pub(super) fn on_compared(&mut self, comparison: Comparison) {
+        (self.pending, self.is_compared) = (None, true);
+        if comparison == Comparison::Different {
+            // One record does not show where the logs have diverged.
+            self.stop_truncated(LeaderEpoch::MAX, Offset::ZERO);
+        }
+    }
+
+    /// Handles a response to [`Query::Record`] whose last stable offset is not above the record. Returns
+    /// false if the leader must be waited for, and validated again.
+    pub(super) fn on_record_unstable(&mut self, source: SourceOffsets) -> bool {
+        // Without epochs, only a fetch at the position shows that the source's log is shorter.
+        let must_fetch = !self.has_epochs && source.high_watermark < self.end();
+        if must_fetch {
+            self.on_compared(Comparison::Absent);
+        }
+        must_fetch
+    }
+
+    /// Handles a response to [`Query::Record`] that has room for the record's batch, but no batch.
+    pub(super) fn on_record_omitted(&mut self, now: Duration) {
+        self.pending = None;
+        if now >= *self.omitted_since.get_or_insert(now) + OMISSION_TIMEOUT {
+            self.on_compared(Comparison::Absent);
+        }
     }
 
     /// Records that no request is sent for this partition now.

@@ -16,12 +16,13 @@ use highwater_runtime::task::timeout;
 use highwater_runtime::{Backoff, Gauge, interval};
 use highwater_types::{LeaderEpoch, Offset, TopicId, TopicIdPartition, plant};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 
 use super::cursor::{Accepted, Query, SourceOffsets};
 use super::fetch_session::{FetchSession, Requested, TOPIC_ID_VERSION};
 use super::fetch_size::FetchSize;
+use super::last_record::LastRecord;
 use super::partition::{PulledPartition, Queued, State};
 use super::{Pull, problems};
 
@@ -36,6 +37,7 @@ pub(super) async fn run(pull: &Pull, broker: i32) {
     let mut fetcher = Fetcher {
         pull,
         broker,
+        connection: None,
         session: FetchSession::default(),
         size: FetchSize::default(),
         held: Rc::default(),
@@ -45,6 +47,10 @@ pub(super) async fn run(pull: &Pull, broker: i32) {
         fetcher.await_capacity().await;
         let fetchable = pull.fetchable.notified();
         let (round, started_at) = (fetcher.plan(), runtime.mono());
+        if !round.last_records.is_empty() {
+            fetcher.read_last_records(round.last_records).await;
+            continue;
+        }
         if round.fetches.is_empty() && !round.has_lookups() {
             timeout(runtime, round.wait.max(interval::RETRY), fetchable).await;
             continue;
@@ -84,7 +90,9 @@ impl Drop for ResponseMemory {
 
 pub(super) struct Fetcher<'a> {
     pub(super) pull: &'a Pull,
-    broker: i32,
+    pub(super) broker: i32,
+    /// The connection on which the partitions are validated.
+    connection: Option<Connection>,
     session: FetchSession,
     size: FetchSize,
     /// The bytes of the responses that are not appended yet.
@@ -96,6 +104,8 @@ pub(super) struct Fetcher<'a> {
 struct Round {
     epoch_ends: Vec<Requested<LeaderEpoch>>,
     log_starts: Vec<Requested<()>>,
+    last_records: Vec<Rc<PulledPartition>>,
+    records: Vec<Requested<LastRecord>>,
     fetches: Vec<Requested<Offset>>,
     /// Zero if a partition needs a response, and short if one is about to join the next request.
     wait: Duration,
@@ -103,7 +113,7 @@ struct Round {
 
 impl Round {
     fn has_lookups(&self) -> bool {
-        !self.epoch_ends.is_empty() || !self.log_starts.is_empty()
+        !self.epoch_ends.is_empty() || !self.log_starts.is_empty() || !self.records.is_empty()
     }
 }
 
@@ -158,6 +168,19 @@ impl Fetcher<'_> {
                     leader,
                     value: (),
                 }),
+                Some(Query::LastRecord) => {
+                    if partition.replica.offsets().high_watermark >= state.cursor.end() {
+                        round.last_records.push(Rc::clone(partition));
+                    } else {
+                        round.wait = round.wait.min(interval::POLL);
+                    }
+                }
+                Some(Query::Record(value)) => round.records.push(Requested {
+                    key,
+                    topic,
+                    leader,
+                    value,
+                }),
                 Some(Query::Fetch(value)) => {
                     round.fetches.push(Requested {
                         key,
@@ -176,26 +199,37 @@ impl Fetcher<'_> {
         round
     }
 
-    /// Returns whether any records were accepted.
+    /// Returns whether any records were accepted or compared.
     async fn send(&mut self, mut round: Round) -> Result<bool, ClientError> {
         let client = self.pull.source.client.borrow().clone();
         let client = client.expect("the router sets it before it starts a fetcher");
         let connection = client.connection(self.broker).await?;
+        let previous = self.connection.replace(connection.clone());
+        if previous.is_some_and(|previous| !previous.is_same(&connection)) {
+            // No request has failed if the broker restarted between two.
+            self.session.reset();
+            self.for_each_partition(|state| state.cursor.revalidate());
+            return Ok(false);
+        }
         if !round.epoch_ends.is_empty() {
             self.find_epoch_ends(&connection, &round.epoch_ends).await?;
         }
         if !round.log_starts.is_empty() {
             self.find_log_starts(&connection, &round.log_starts).await?;
         }
+        let mut has_compared = false;
+        if !round.records.is_empty() {
+            has_compared = self.compare_records(&connection, &round.records).await?;
+        }
         if round.fetches.is_empty() {
-            return Ok(false);
+            return Ok(has_compared);
         }
         if round.wait.is_zero() {
             self.session.reset();
         } else if round.has_lookups() {
             round.wait = Duration::ZERO;
         }
-        self.fetch(&connection, round.fetches, round.wait).await
+        Ok(self.fetch(&connection, round.fetches, round.wait).await? || has_compared)
     }
 
     async fn fetch(
@@ -204,14 +238,33 @@ impl Fetcher<'_> {
         partitions: Vec<Requested<Offset>>,
         wait: Duration,
     ) -> Result<bool, ClientError> {
-        let (context, runtime) = (&self.pull.context, self.pull.runtime());
+        let version = Self::fetch_version(connection, &partitions)?;
+        let request = self.session.request(partitions, version);
+        let (response, memory) = self.send_fetch(connection, request, version, wait).await?;
+        Ok(self.on_response(response, version, &memory))
+    }
+
+    pub(super) fn fetch_version<T>(
+        connection: &Connection,
+        partitions: &[Requested<T>],
+    ) -> Result<i16, ClientError> {
         let lacks_ids = partitions
             .iter()
             .any(|partition| partition.leader.topic_id.is_nil());
-        let version = connection
-            .version::<FetchRequest>(VERSION_MIN..=TOPIC_ID_VERSION - i16::from(lacks_ids))?;
+        connection.version::<FetchRequest>(VERSION_MIN..=TOPIC_ID_VERSION - i16::from(lacks_ids))
+    }
+
+    /// Sends `request` within the limits on memory and rate, and counts its response.
+    pub(super) async fn send_fetch(
+        &mut self,
+        connection: &Connection,
+        request: FetchRequest,
+        version: i16,
+        wait: Duration,
+    ) -> Result<(FetchResponse, Rc<ResponseMemory>), ClientError> {
+        let (context, runtime) = (&self.pull.context, self.pull.runtime());
         let limit = self.response_bytes_max().min(context.rate_allowance().1);
-        let request = (self.session.request(partitions, version))
+        let request = request
             .with_isolation_level(READ_COMMITTED)
             .with_min_bytes(1)
             .with_max_bytes(self.size.bytes().min(limit).max(1) as i32)
@@ -235,7 +288,21 @@ impl Fetcher<'_> {
             gauge: context.memory.clone(),
             held: Rc::clone(&self.held),
         });
-        Ok(self.on_response(response, version, &memory))
+        Ok((response, memory))
+    }
+
+    /// The id that `topic`, from a response in `version`, has in this cluster.
+    pub(super) fn local_id(&self, topic: &FetchableTopicResponse, version: i16) -> Option<TopicId> {
+        if version >= TOPIC_ID_VERSION {
+            return self
+                .pull
+                .source
+                .local_ids
+                .borrow()
+                .get(&topic.topic_id)
+                .copied();
+        }
+        Some(self.pull.context.broker.catalog().named(&topic.topic)?.id)
     }
 
     fn on_response(
@@ -251,15 +318,7 @@ impl Fetcher<'_> {
         let error = ResponseError::try_from_code(response.error_code);
         let is_fetch = |query| matches!(query, Query::Fetch(_));
         for topic in response.responses.into_iter().filter(|_| error.is_none()) {
-            let id = match version {
-                TOPIC_ID_VERSION.. => pull.source.local_ids.borrow().get(&topic.topic_id).copied(),
-                _ => pull
-                    .context
-                    .broker
-                    .catalog()
-                    .named(&topic.topic)
-                    .map(|topic| topic.id),
-            };
+            let id = self.local_id(&topic, version);
             for data in topic.partitions {
                 let Some(partition) =
                     id.and_then(|id| self.waiting(id, data.partition_index, is_fetch))
@@ -350,15 +409,7 @@ impl Fetcher<'_> {
             queue(Converter::new(Bytes::new(), Vec::new(), deleted.clone()), 0);
         }
         if !fetched.is_empty() {
-            let aborted = data
-                .aborted_transactions
-                .iter()
-                .flatten()
-                .map(|transaction| Aborted {
-                    producer_id: transaction.producer_id.0,
-                    first_offset: transaction.first_offset,
-                });
-            let aborted = Vec::from_iter(aborted);
+            let aborted = aborted_transactions(&data);
             if !aborted.is_empty() {
                 runtime.mark("link.pull-aborted-dropped");
             }
@@ -414,6 +465,11 @@ impl Fetcher<'_> {
             "the requests to the source's broker {} fail",
             self.broker
         ));
+        self.for_each_partition(|state| self.fail(state, problem.clone()));
+    }
+
+    /// Visits the partitions that this fetcher's broker leads.
+    fn for_each_partition(&self, visit: impl Fn(&mut State)) {
         for partition in self.pull.partitions.borrow().values() {
             let mut state = partition.state.borrow_mut();
             if state
@@ -421,13 +477,21 @@ impl Fetcher<'_> {
                 .leader()
                 .is_some_and(|leader| leader.broker == self.broker)
             {
-                self.fail(&mut state, problem.clone());
+                visit(&mut state);
             }
         }
     }
 }
 
-fn source_offsets(data: &PartitionData) -> Option<SourceOffsets> {
+pub(super) fn aborted_transactions(data: &PartitionData) -> Vec<Aborted> {
+    let transactions = data.aborted_transactions.iter().flatten();
+    Vec::from_iter(transactions.map(|transaction| Aborted {
+        producer_id: transaction.producer_id.0,
+        first_offset: transaction.first_offset,
+    }))
+}
+
+pub(super) fn source_offsets(data: &PartitionData) -> Option<SourceOffsets> {
     let high_watermark = Offset::from_wire(data.high_watermark)?;
     Some(SourceOffsets {
         start: Offset::from_wire(data.log_start_offset),

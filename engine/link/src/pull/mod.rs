@@ -11,11 +11,13 @@
 //! requested, accepted and stored; the tasks only perform that. All of them run on one core.
 
 mod appender;
+mod comparisons;
 mod cursor;
 mod epochs;
 mod fetch_session;
 mod fetch_size;
 mod fetcher;
+mod last_record;
 mod log_start;
 mod lookups;
 mod partition;

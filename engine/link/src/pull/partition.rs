@@ -210,6 +210,11 @@ impl State {
         }
     }
 
+    /// Delays the next request.
+    pub(super) fn pause(&mut self, now: Duration) {
+        self.retry_at = now + self.backoff.next_delay();
+    }
+
     /// Pauses the requests because of `problem`, and then validates the leader again.
     pub(super) fn fail(&mut self, problem: LinkProblem, now: Duration) {
         let delay = if problem.needs_operator {

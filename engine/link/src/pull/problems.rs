@@ -67,6 +67,12 @@ pub(super) fn missing(what: &str) -> LinkProblem {
     ))
 }
 
+pub(super) fn not_committed() -> LinkProblem {
+    LinkProblem::passing(
+        "waiting for the source's leader to commit the last copied offset, to compare the records",
+    )
+}
+
 pub(super) fn no_leader() -> LinkProblem {
     LinkProblem::passing("the partition has no leader at the source")
 }

@@ -295,6 +295,35 @@ fn a_source_that_returns_without_its_last_records_stops_the_partition() {
 }
 
 #[test]
+fn a_restored_source_that_reuses_offsets_in_the_same_leader_epoch_stops_the_partition() {
+    let runtime = TestRuntime::new(7);
+    runtime.block_on(async {
+        let mut world = World::start(&runtime, 1, &[]).await;
+        produce(&mut world.there, &["a"]).await;
+        world.add_link("t").await;
+        let disk = || world.source.machine().sim_disk().image();
+        // Both starts from this image lead the partition in the same epoch.
+        for (image, values) in [(disk(), &["old"][..]), (disk(), &["new", "newer"])] {
+            let machine = world.source.machine().kill();
+            runtime.sim_net().block(SOURCE.0, 1);
+            machine.sim_disk().kill();
+            machine.sim_disk().restore(image);
+            world.source = start_source(&machine.kill()).await;
+            let mut client = KafkaClient::connect(world.source.machine(), SOURCE.1).await;
+            produce(&mut client, values).await;
+            runtime.sim_net().unblock(SOURCE.0, 1);
+            runtime.sleep(std::time::Duration::from_secs(120)).await;
+            let problem = world.partition_status().await.problem;
+            let is_stopped = problem.is_some_and(|problem| problem.message.contains("has lost"));
+            assert_eq!(is_stopped, values.len() == 2);
+        }
+        let consumed = consume(&mut leader_client(&world, "t").await, 0).await;
+        assert_eq!(consumed, [(0, "a".into()), (1, "old".into())]);
+        assert!(matches!(world.promote().await, Promotion::Rejected { .. }));
+    });
+}
+
+#[test]
 fn mqtt_clients_read_a_mirrored_topic_and_publish_after_its_promotion() {
     let runtime = TestRuntime::new(5);
     runtime.block_on(async {

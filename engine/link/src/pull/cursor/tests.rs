@@ -1,6 +1,7 @@
 //! Scripts of source responses, with the requests and the progress that they must lead to.
 
 use super::*;
+use crate::pull::last_record::Digest;
 
 const NOW: Duration = Duration::ZERO;
 
@@ -18,6 +19,7 @@ fn lead(cursor: &mut Cursor, epoch: Option<u32>) {
         epoch,
         topic_id: Uuid::nil(),
     }));
+    cursor.on_last_record(cursor.end(), None);
 }
 
 fn empty(leader_epoch: Option<u32>) -> Cursor {
@@ -58,6 +60,7 @@ fn copy(cursor: &mut Cursor, log: Range<u64>, batches: &[(u32, Range<u64>)]) {
         cursor.on_stored(&progress);
     }
     cursor.on_appended(accepted.fetched.end);
+    cursor.on_last_record(cursor.end(), None);
 }
 
 fn find_start(cursor: &mut Cursor, start: u64, now: Duration) {
@@ -232,4 +235,47 @@ fn a_new_leader_is_confirmed_if_the_log_ends_with_deleted_offsets() {
     validate(&mut cursor, 4, epoch_end(3, 30));
     let confirmed = cursor.unstored().and_then(|new| new.source_leader_epoch);
     assert_eq!(confirmed, Some(LeaderEpoch(5)));
+}
+
+/// Has copied up to offset 25, has reconnected, and has requested its last record.
+fn comparing() -> Cursor {
+    let mut cursor = copied();
+    fetch(&mut cursor, 0..25, &[(3, 20..25)]);
+    cursor.on_appended(Offset(25));
+    cursor.revalidate();
+    validate(&mut cursor, 3, epoch_end(3, 30));
+    assert_eq!(cursor.next_query(), Some(Query::LastRecord));
+    let last = LastRecord {
+        offset: Offset(23),
+        batch_len: 0,
+        digest: Digest::default(),
+    };
+    cursor.on_last_record(Offset(25), Some(last));
+    assert_eq!(cursor.next_query(), Some(Query::Record(last)));
+    assert_eq!(cursor.source(), None);
+    cursor
+}
+
+#[test]
+fn a_leader_in_the_same_epoch_stops_the_partition_only_if_the_last_record_differs() {
+    for (comparison, stop) in [
+        (Comparison::Equal, None),
+        (Comparison::Absent, None),
+        (Comparison::Different, truncated(0)),
+    ] {
+        let mut cursor = comparing();
+        cursor.on_compared(comparison);
+        assert_eq!(cursor.stopped(), stop);
+        let next = stop.is_none().then_some(Query::Fetch(Offset(25)));
+        assert_eq!(cursor.next_query(), next);
+    }
+}
+
+#[test]
+fn empty_responses_delay_the_comparison_for_a_limited_time() {
+    let mut cursor = comparing();
+    cursor.on_record_omitted(NOW);
+    assert!(matches!(cursor.next_query(), Some(Query::Record(_))));
+    cursor.on_record_omitted(NOW + OMISSION_TIMEOUT);
+    assert_eq!(cursor.next_query(), Some(Query::Fetch(Offset(25))));
 }
