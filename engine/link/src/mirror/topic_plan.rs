@@ -38,14 +38,24 @@ impl Candidate {
         matches!(self.local, Local::Mirrored(_))
     }
 
-    /// Whether a writable topic may become the mirror. `ends` has the log end offset of each of its
-    /// partitions, if the leader has reported it.
-    pub(super) fn check_adoption(&self, ends: &[Option<Offset>]) -> Result<(), LinkProblem> {
+    /// Whether a writable topic may become the mirror: only an unused one that the broker has created
+    /// for MQTT, because the broker would create it again after a deletion.
+    /// `ends` has the log end offset of each of its
+    /// partitions, if the leader has reported it. `stores_mqtt` is whether the mapping rules name it.
+    pub(super) fn check_adoption(
+        &self,
+        stores_mqtt: bool,
+        ends: &[Option<Offset>],
+    ) -> Result<(), LinkProblem> {
         let has_records = ends.iter().flatten().any(|end| *end > Offset::ZERO);
-        let has = if has_records {
-            "records"
+        let has_creator =
+            matches!(&self.local, Local::Writable(topic) if !topic.creators.is_empty());
+        let detail = if has_records {
+            " and has records"
+        } else if has_creator || !stores_mqtt {
+            ""
         } else if ends.len() > self.partition_count as usize {
-            "more partitions"
+            " and has more partitions"
         } else if ends.contains(&None) {
             let why = "a topic of this name exists here, and waits for its leaders";
             return Err(LinkProblem::passing(why));
@@ -53,8 +63,9 @@ impl Candidate {
             return Ok(());
         };
         Err(LinkProblem::lasting(format!(
-            "not mirrored, because a topic of this name exists here and has {has}. Delete it, or \
-             exclude it with !{} in --topics",
+            "not mirrored, because a topic of this name exists here{detail}. First check the link's \
+             direction: it copies from the other cluster to this one. If that is intended, exclude the \
+             topic with !{} in --topics, or delete it here to get the source's",
             self.name
         )))
     }
@@ -188,8 +199,21 @@ mod tests {
             (&[written, None], Err(true)),
             (&[empty, empty, empty], Err(true)),
         ] {
-            let outcome = candidate.check_adoption(ends);
+            let outcome = candidate.check_adoption(true, ends);
             assert_eq!(outcome.map_err(|problem| problem.needs_operator), expected);
+        }
+    }
+
+    #[test]
+    fn an_empty_topic_of_a_user_is_not_adopted() {
+        let created = Arc::new(Topic {
+            creators: [(0, link_principal())].into(),
+            ..Topic::clone(&local())
+        });
+        for (topic, stores_mqtt) in [(created, true), (local(), false)] {
+            let candidate = candidate(Local::Writable(topic), 1);
+            let outcome = candidate.check_adoption(stores_mqtt, &[Some(Offset::ZERO)]);
+            assert!(outcome.is_err_and(|problem| problem.message.contains("direction")));
         }
     }
 

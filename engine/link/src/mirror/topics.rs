@@ -160,7 +160,8 @@ async fn plan(
         let name = &candidate.name;
         if let Local::Writable(topic) = &candidate.local
             && let ends = Vec::from_iter(keys_of(topic).map(|key| Some(ends.get(&key)?.end)))
-            && let Err(problem) = candidate.check_adoption(&ends)
+            && let Err(problem) =
+                candidate.check_adoption(message_topics::includes(broker, name), &ends)
         {
             problems.insert(name.clone(), problem);
             continue;
