@@ -24,6 +24,7 @@ use super::fetch_session::{FetchSession, Requested, TOPIC_ID_VERSION};
 use super::fetch_size::FetchSize;
 use super::last_record::LastRecord;
 use super::partition::{PulledPartition, Queued, State};
+use super::suspects::Suspects;
 use super::{Pull, problems};
 
 /// How long the source may hold a fetch. A partition that is added meanwhile waits for it.
@@ -41,6 +42,8 @@ pub(super) async fn run(pull: &Pull, broker: i32) {
         session: FetchSession::default(),
         size: FetchSize::default(),
         held: Rc::default(),
+        record_suspects: Suspects::default(),
+        fetch_suspects: Suspects::default(),
     };
     let (runtime, mut backoff, mut pace) = (pull.runtime(), Backoff::OUTAGE, Backoff::FAILOVER);
     loop {
@@ -78,13 +81,16 @@ pub(super) async fn run(pull: &Pull, broker: i32) {
 pub(super) struct ResponseMemory {
     len: usize,
     gauge: Gauge,
-    held: Rc<Cell<usize>>,
+    /// The sums of its fetcher and of its link.
+    held: [Rc<Cell<usize>>; 2],
 }
 
 impl Drop for ResponseMemory {
     fn drop(&mut self) {
         self.gauge.sub(self.len);
-        self.held.set(self.held.get() - self.len);
+        for held in &self.held {
+            held.set(held.get() - self.len);
+        }
     }
 }
 
@@ -97,6 +103,8 @@ pub(super) struct Fetcher<'a> {
     size: FetchSize,
     /// The bytes of the responses that are not appended yet.
     held: Rc<Cell<usize>>,
+    record_suspects: Suspects,
+    fetch_suspects: Suspects,
 }
 
 /// What the partitions want to request now.
@@ -124,10 +132,17 @@ impl Fetcher<'_> {
         self.pull.context.window_bytes() / (3 * self.pull.source.fetcher_count.get().max(1))
     }
 
-    /// Waits for memory and for the rate limit.
+    /// Waits for memory and for the rate limit. A batch beyond the window holds back all fetchers.
     async fn await_capacity(&self) {
-        let has_memory = || self.held.get() <= self.response_bytes_max();
-        self.pull.fetchable.wait_until(has_memory).await;
+        let has_memory = || {
+            self.held.get() <= self.response_bytes_max()
+                && self.pull.held.get() <= self.pull.context.window_bytes()
+        };
+        // Nothing notifies when the window grows, or another fetcher drops a response.
+        while !has_memory() {
+            let freed = self.pull.fetchable.notified();
+            timeout(self.pull.runtime(), interval::TICK, freed).await;
+        }
         while let (delay, _) = self.pull.context.rate_allowance()
             && !delay.is_zero()
         {
@@ -219,17 +234,44 @@ impl Fetcher<'_> {
         }
         let mut has_compared = false;
         if !round.records.is_empty() {
-            has_compared = self.compare_records(&connection, &round.records).await?;
+            self.record_suspects.select(&mut round.records);
+            let keys = Vec::from_iter(round.records.iter().map(|partition| partition.key));
+            let result = self.compare_records(&connection, &round.records).await;
+            if let Some(problem) = too_large(&result) {
+                let cause = self.record_suspects.split(&keys);
+                self.reject_size(cause, problem);
+                return Ok(true);
+            }
+            has_compared = result?;
         }
         if round.fetches.is_empty() {
             return Ok(has_compared);
+        }
+        let has_suspects = self.fetch_suspects.select(&mut round.fetches);
+        if has_suspects {
+            round.wait = Duration::ZERO;
         }
         if round.wait.is_zero() {
             self.session.reset();
         } else if round.has_lookups() {
             round.wait = Duration::ZERO;
         }
-        Ok(self.fetch(&connection, round.fetches, round.wait).await? || has_compared)
+        let keys = Vec::from_iter(round.fetches.iter().map(|partition| partition.key));
+        let result = self.fetch(&connection, round.fetches, round.wait).await;
+        if let Some(problem) = too_large(&result) {
+            let cause = self.fetch_suspects.split(&keys);
+            self.reject_size(cause, problem);
+            return Ok(true);
+        }
+        Ok(result? || has_compared || has_suspects)
+    }
+
+    fn reject_size(&self, key: Option<TopicIdPartition>, problem: LinkProblem) {
+        let partitions = self.pull.partitions.borrow();
+        if let Some(partition) = key.and_then(|key| partitions.get(&key)) {
+            let now = self.pull.runtime().mono();
+            partition.state.borrow_mut().reject_size(problem, now);
+        }
     }
 
     async fn fetch(
@@ -282,11 +324,14 @@ impl Fetcher<'_> {
         context.record_transfer(len);
         self.size.on_response(len, runtime.mono() - sent_at);
         context.memory.add(len);
-        self.held.set(self.held.get() + len);
+        let held = [&self.held, &self.pull.held].map(Rc::clone);
+        for sum in &held {
+            sum.set(sum.get() + len);
+        }
         let memory = Rc::new(ResponseMemory {
             len,
             gauge: context.memory.clone(),
-            held: Rc::clone(&self.held),
+            held,
         });
         Ok((response, memory))
     }
@@ -480,6 +525,16 @@ impl Fetcher<'_> {
                 visit(&mut state);
             }
         }
+    }
+}
+
+/// The problem of a response that would not fit in memory even if the link held nothing else.
+fn too_large(result: &Result<bool, ClientError>) -> Option<LinkProblem> {
+    match *result {
+        Err(ClientError::TooLarge { len, max, .. }) if len > max => {
+            Some(problems::too_large(len, max))
+        }
+        _ => None,
     }
 }
 

@@ -23,8 +23,9 @@ mod lookups;
 mod partition;
 mod problems;
 mod router;
+mod suspects;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -48,6 +49,7 @@ pub(crate) fn run(context: &Arc<LinkContext>) -> LocalBoxFuture<'_, ()> {
             partitions: RefCell::default(),
             source: Source::default(),
             appender: Appender::default(),
+            held: Rc::default(),
             progress_changed: Notify::default(),
             fetchable: Notify::default(),
         });
@@ -68,6 +70,8 @@ struct Pull {
     partitions: RefCell<BTreeMap<TopicIdPartition, Rc<PulledPartition>>>,
     source: Source,
     appender: Appender,
+    /// The bytes of all responses that are not appended yet.
+    held: Rc<Cell<usize>>,
     /// Notified when a partition has progress to store.
     progress_changed: Notify,
     /// Notified when a fetcher may have something new to request.

@@ -18,6 +18,9 @@ use super::problems;
 use crate::context::LedPartition;
 use crate::lag::LagClock;
 
+/// The pause after a batch that does not fit in memory. Each attempt closes the connection.
+const TOO_LARGE_PAUSE: Duration = Duration::from_secs(60);
+
 /// A mirrored partition, during one local leader epoch.
 pub(super) struct PulledPartition {
     pub(super) replica: Arc<Partition>,
@@ -230,6 +233,12 @@ impl State {
     pub(super) fn reject_batch(&mut self, offset: Offset, error: &MirrorError, now: Duration) {
         self.bad_batch = Some((offset, problems::bad_batch(offset, error)));
         self.retry_at = now + Backoff::OUTAGE.max();
+    }
+
+    /// Pauses the requests, because the next batch does not fit in memory.
+    pub(super) fn reject_size(&mut self, problem: LinkProblem, now: Duration) {
+        self.cursor.revalidate();
+        (self.retry_at, self.source_problem) = (now + TOO_LARGE_PAUSE, Some(problem));
     }
 
     /// Drops the queue, whose batches are then fetched again.

@@ -67,6 +67,13 @@ pub(super) fn missing(what: &str) -> LinkProblem {
     ))
 }
 
+pub(super) fn too_large(len: usize, max: usize) -> LinkProblem {
+    LinkProblem::lasting(format!(
+        "a batch of about {len} bytes does not fit in the {max} bytes that buffers may take. Raise \
+         memory.limit"
+    ))
+}
+
 pub(super) fn not_committed() -> LinkProblem {
     LinkProblem::passing(
         "waiting for the source's leader to commit the last copied offset, to compare the records",

@@ -9,6 +9,9 @@ use bytes::{Buf, BufMut, Bytes};
 use highwater_record::NewRecord;
 use highwater_types::Offset;
 
+/// The bytes of a record before its key.
+const FIXED_BYTES: usize = 28;
+
 /// One period in which this broker pushes a partition of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SourceId {
@@ -84,6 +87,8 @@ impl ChunkBuilder {
     pub(super) fn push(&mut self, offset: Offset, record: &NewRecord<'_>) {
         assert!(offset >= self.end, "{offset} follows {}", self.end);
         let fields = [record.key, record.value, Some(record.headers)];
+        let len: usize = fields.into_iter().flatten().map(<[u8]>::len).sum();
+        self.bytes.reserve(FIXED_BYTES + len);
         self.bytes.put_u64(offset.0);
         self.bytes.put_i64(record.timestamp);
         for field in fields {

@@ -1,6 +1,6 @@
 //! The task of a push link on one broker. It passes events to the sender, and starts what that asks for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -20,6 +20,7 @@ use highwater_types::{TopicIdPartition, strict_checks};
 use super::headers::Route;
 use super::leaders::{Leaders, Progress};
 use super::outcome::Failure;
+use super::read::{Read, TooLarge};
 use super::sender::{ReadResult, Sender, Window};
 use super::session::{self, Session};
 use super::source::{ReadPlan, SkipError};
@@ -31,7 +32,7 @@ use crate::status::Task;
 const STORE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for acknowledgements. With the commit, it is within the link's time.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
-/// The concurrent reads. Each may return a batch that exceeds its reserved memory.
+/// The concurrent reads. Together they may exceed their reserved memory by the window.
 const READS_MAX: usize = 8;
 /// The concurrent reads from the object store, which may be slow.
 const TIERED_READS_MAX: usize = 4;
@@ -51,6 +52,9 @@ pub(super) struct Pusher {
     tiered_read_count: usize,
     /// The partitions that wait for a read from the object store to end. They are woken in turn.
     deferred: BTreeSet<TopicIdPartition>,
+    /// The reads that have found a batch far above their reserved memory. They run one at a time.
+    large_reads: VecDeque<Read>,
+    is_reading_large: bool,
     /// The skips that wait for a retry of their record to end.
     skips: Vec<Skip>,
     /// The skips that wait until this `skipped_count` of their partition is stored.
@@ -64,12 +68,7 @@ pub(super) struct Pusher {
 }
 
 enum Event {
-    Read {
-        key: TopicIdPartition,
-        plan: ReadPlan,
-        is_tiered: bool,
-        result: Option<ReadResult>,
-    },
+    Read(Box<Read>, Result<Option<ReadResult>, TooLarge>),
     Stored(Progress),
     Session(session::Event),
 }
@@ -87,6 +86,8 @@ impl Pusher {
             read_count: 0,
             tiered_read_count: 0,
             deferred: BTreeSet::new(),
+            large_reads: VecDeque::new(),
+            is_reading_large: false,
             skips: Vec::new(),
             unstored_skips: Vec::new(),
             is_storing: false,
@@ -212,12 +213,16 @@ impl Pusher {
 
     fn handle(&mut self, event: Event, now: Duration) {
         match event {
-            Event::Read {
-                key,
-                plan,
-                is_tiered,
-                result,
-            } => {
+            Event::Read(read, Err(TooLarge)) => self.large_reads.push_back(*read),
+            Event::Read(read, Ok(result)) => {
+                let Read {
+                    key,
+                    plan,
+                    is_tiered,
+                    excess_max,
+                    ..
+                } = *read;
+                self.is_reading_large &= excess_max.is_some();
                 if is_tiered {
                     self.tiered_read_count -= 1;
                     let next = self.deferred.range(key..).chain(&self.deferred).next();
@@ -293,6 +298,9 @@ impl Pusher {
             bytes_max: self.context.window_bytes(),
             bytes_useful: session.bytes_useful(),
         };
+        // First, because other reads would take the room that it waits for.
+        self.start_large_read(window);
+        let session = self.session.as_ref().expect("it was checked above");
         while self.read_count < READS_MAX
             && let Some(key) = self.sender.next_ready(window)
         {
@@ -327,16 +335,40 @@ impl Pusher {
                 remote_topic: session.remote_name(topic),
                 renames_publisher: session.renamed.contains(&key.topic),
             };
-            let router = Rc::clone(&self.router);
-            self.jobs.push(Box::pin(async move {
-                Event::Read {
-                    result: read::read(&router, key, &plan, route).await,
-                    key,
-                    plan,
-                    is_tiered,
-                }
-            }));
+            let read = Read {
+                key,
+                plan,
+                route,
+                is_tiered,
+                excess_max: Some(window.bytes_max / READS_MAX),
+            };
+            self.spawn_read(read);
         }
+    }
+
+    /// Repeats the oldest read that has found a large batch, once the previous one has left room.
+    fn start_large_read(&mut self, window: Window) {
+        let reserved_len = self
+            .large_reads
+            .iter()
+            .map(|read| read.plan.bytes_max)
+            .sum();
+        if !self.is_reading_large
+            && self.sender.has_room(window, reserved_len)
+            && let Some(read) = self.large_reads.pop_front()
+        {
+            self.is_reading_large = true;
+            let excess_max = None;
+            self.spawn_read(Read { excess_max, ..read });
+        }
+    }
+
+    fn spawn_read(&self, read: Read) {
+        let router = Rc::clone(&self.router);
+        self.jobs.push(Box::pin(async move {
+            let result = read::read(&router, &read).await;
+            Event::Read(Box::new(read), result)
+        }));
     }
 
     fn apply_skips(&mut self) {

@@ -17,25 +17,41 @@ const FRAMES_BYTES_MAX: usize = 4 << 20;
 /// Fewer bytes are converted in less time than a switch to another thread takes.
 const INLINE_BYTES_MAX: usize = 8 << 10;
 
-/// Executes `plan`. Returns `None` if the partition cannot be read now.
-pub(super) async fn read(
-    router: &Router,
-    key: TopicIdPartition,
-    plan: &ReadPlan,
-    route: Route,
-) -> Option<ReadResult> {
-    let records = router.read(key, plan.from, plan.bytes_max as u32, Duration::ZERO);
-    let records = copy_planned(&records.await.ok()?, plan);
+/// One read of a local partition.
+pub(super) struct Read {
+    pub(super) key: TopicIdPartition,
+    pub(super) plan: ReadPlan,
+    pub(super) route: Route,
+    pub(super) is_tiered: bool,
+    /// By how many bytes its first batch may exceed the planned ones; `None` without a limit.
+    pub(super) excess_max: Option<usize>,
+}
+
+/// The first batch exceeds [`Read::excess_max`]. Nothing of it was kept.
+pub(super) struct TooLarge;
+
+/// Executes `read`. Returns `None` if the partition cannot be read now.
+pub(super) async fn read(router: &Router, read: &Read) -> Result<Option<ReadResult>, TooLarge> {
+    let Read {
+        key, plan, route, ..
+    } = read;
+    let stored = router.read(*key, plan.from, plan.bytes_max as u32, Duration::ZERO);
+    let records = match stored.await {
+        Ok(stored) => {
+            let excess = stored.stored_len().saturating_sub(plan.bytes_max);
+            if read.excess_max.is_some_and(|max| excess > max) {
+                return Err(TooLarge);
+            }
+            copy_planned(&stored, plan)
+        }
+        Err(_) => return Ok(None),
+    };
     if records.stored_len() <= INLINE_BYTES_MAX {
-        return Some(divide(&records, plan, &route));
+        return Ok(Some(divide(&records, plan, route)));
     }
-    let plan = plan.clone();
-    let runtime = router.broker().runtime();
-    Some(
-        runtime
-            .compute(move || divide(&records, &plan, &route))
-            .await,
-    )
+    let (plan, route, runtime) = (plan.clone(), route.clone(), router.broker().runtime());
+    let divided = runtime.compute(move || divide(&records, &plan, &route));
+    Ok(Some(divided.await))
 }
 
 /// Copies the planned part of `records`, which may be a view of a segment file.

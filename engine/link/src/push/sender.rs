@@ -143,6 +143,12 @@ impl Sender {
         }
     }
 
+    /// Whether a batch of any size may be read, if `reserved_len` bytes are held only for waiting reads.
+    pub(super) fn has_room(&self, window: Window, reserved_len: usize) -> bool {
+        let used_len = self.held_len - reserved_len;
+        used_len == 0 || used_len - self.blocked_len < self.budget(window)
+    }
+
     /// Begins a read of `key` below `end`, if it has room and its records could be sent.
     pub(super) fn begin_read(
         &mut self,

@@ -103,3 +103,18 @@ fn deleted_records_are_counted_once_the_records_in_memory_are_acknowledged() {
     assert!(source.pass_deleted(end.plus(7)));
     assert_eq!((source.position, source.missed_count), (end.plus(7), 7));
 }
+
+#[test]
+fn a_large_read_waits_for_records_in_memory_but_not_for_other_waiting_reads() {
+    let window = super::Window {
+        bytes_max: 100,
+        bytes_useful: 100,
+    };
+    let sender = super::Sender {
+        held_len: 400,
+        ..super::Sender::default()
+    };
+    let reserved_lens = [400, 360, 300];
+    let has_room = reserved_lens.map(|len| sender.has_room(window, len));
+    assert_eq!(has_room, [true, true, false]);
+}
