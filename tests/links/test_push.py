@@ -27,7 +27,7 @@ class Destination:
             for record in records:
                 key, value, timestamp, headers = contents(record)
                 added = {name: text.decode() for name, text in headers if name.startswith("highwater.")}
-                _, topic, origin = added["highwater.origin"].split("/")
+                _, topic, origin, _ = added["highwater.origin"].split("/")
                 equal(topic, TOPIC, "the topic in highwater.origin")
                 place = int(origin), int(added["highwater.offset"])
                 if place in self.first:

@@ -1,7 +1,7 @@
 //! Adds the headers that name a record's origin, and detects records that would go round in a loop.
 //!
 //! ```text
-//! highwater.origin   CLUSTER_ID/TOPIC/PARTITION                     where it was first written
+//! highwater.origin   CLUSTER_ID/TOPIC/PARTITION/TOPIC_ID            where it was first written
 //! highwater.offset   its offset there, in decimal
 //! highwater.path     DESTINATION_TOPIC:CLUSTER_ID[,CLUSTER_ID...]   the clusters that it has left
 //! ```
@@ -12,6 +12,7 @@ use std::fmt::Write;
 use bytes::{BufMut, BytesMut};
 use highwater_protocol_kafka::batch::varint;
 use highwater_record::{FrameView, Headers, HeadersBuilder, MqttFields};
+use highwater_types::TopicId;
 
 const ORIGIN: &[u8] = b"highwater.origin";
 const OFFSET: &[u8] = b"highwater.offset";
@@ -24,6 +25,8 @@ const RENAMED_PREFIX: &[u8] = b"mqtt.origin-";
 pub(super) struct Route {
     pub(super) cluster_id: String,
     pub(super) topic: String,
+    /// Tells the topic from an earlier one with its name, which had the same offsets.
+    pub(super) topic_id: TopicId,
     pub(super) partition: u32,
     /// Empty while it is unknown.
     pub(super) remote_cluster_id: String,
@@ -49,7 +52,10 @@ impl<'a> HeaderWriter<'a> {
     pub(super) fn new(route: &'a Route) -> Self {
         Self {
             route,
-            origin: format!("{}/{}/{}", route.cluster_id, route.topic, route.partition),
+            origin: format!(
+                "{}/{}/{}/{}",
+                route.cluster_id, route.topic, route.partition, route.topic_id
+            ),
             path: format!("{}:{}", route.remote_topic, route.cluster_id),
             with_mqtt: HeadersBuilder::default(),
             kept: BytesMut::new(),
@@ -158,6 +164,7 @@ mod tests {
         let route = Route {
             cluster_id: "B".to_owned(),
             topic: "t".to_owned(),
+            topic_id: TopicId([1; 16]),
             partition: 2,
             remote_cluster_id: "C".to_owned(),
             remote_topic: "b.t".to_owned(),
@@ -199,7 +206,8 @@ mod tests {
         sent(&headers, false)
     }
 
-    const NEW: &str = "highwater.origin=B/t/2 highwater.offset=7 highwater.path=b.t:B";
+    const NEW: &str = "highwater.origin=B/t/2/01010101010101010101010101010101 \
+        highwater.offset=7 highwater.path=b.t:B";
 
     #[test]
     fn a_pushed_record_keeps_its_origin_and_extends_its_path() {

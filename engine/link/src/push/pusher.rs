@@ -330,6 +330,7 @@ impl Pusher {
                     .cluster_id()
                     .to_string(),
                 topic: topic.clone(),
+                topic_id: key.topic,
                 partition: key.partition,
                 remote_cluster_id: self.remote_cluster_id.clone().unwrap_or_default(),
                 remote_topic: session.remote_name(topic),

@@ -81,13 +81,14 @@ pub(super) async fn check(
             consumed.extend(records.into_iter().map(|record| (record.offset, record)));
         }
         let remote_topic = format!("{}{topic}", prefix_of(pair, source));
-        let origin = format!("{cluster_id}/{topic}/{index}");
         let (ledger, key) = (ledger_of(source), key_of(source, (topic, index as i32)));
+        let key = key.expect("no pushed topic is deleted");
+        let origin = format!("{cluster_id}/{topic}/{index}/{}", key.topic);
         let pushed = Pushed {
             pair,
             name: format!("{topic}-{index}"),
             index,
-            log: &ledger.logs[&key.expect("no pushed topic is deleted")],
+            log: &ledger.logs[&key],
             consumed,
             arrivals: arrivals
                 .remove(&(remote_topic.clone(), origin.clone()))
