@@ -17,6 +17,11 @@ use crate::remote::{Remote, RemoteError, RemoteView};
 /// How long the other cluster's controller may take to create topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Kafka's default `max.message.bytes`, which batches of several records need.
+const MESSAGE_BYTES_DEFAULT: u64 = 1_048_588;
+/// Room for the headers that a link adds, and for a codec that expands a record.
+const ADDED_BYTES: u64 = 64 << 10;
+
 /// A remote topic to be created like the local topic `id`.
 #[derive(Clone, Debug)]
 pub(super) struct NewTopic {
@@ -24,6 +29,26 @@ pub(super) struct NewTopic {
     pub(super) name: String,
     pub(super) partition_count: usize,
     pub(super) cleanup_policy: &'static str,
+    /// The local `max.message.bytes`.
+    pub(super) batch_bytes_max: u64,
+}
+
+impl NewTopic {
+    fn configs(&self, sets_size: bool) -> Vec<CreatableTopicConfig> {
+        let size = self
+            .batch_bytes_max
+            .max(MESSAGE_BYTES_DEFAULT)
+            .saturating_add(ADDED_BYTES);
+        let size = i32::try_from(size).unwrap_or(i32::MAX);
+        let config = |name, value: String| {
+            CreatableTopicConfig::default()
+                .with_name(StrBytes::from_static_str(name))
+                .with_value(Some(StrBytes::from_string(value)))
+        };
+        let mut configs = vec![config("cleanup.policy", self.cleanup_policy.to_owned())];
+        configs.extend(sets_size.then(|| config("max.message.bytes", size.to_string())));
+        configs
+    }
 }
 
 /// Why a remote topic cannot be used.
@@ -76,7 +101,16 @@ pub(super) async fn create(
     view: &RemoteView,
     topics: &[NewTopic],
 ) -> BTreeMap<TopicId, LinkProblem> {
-    let rejected = match request_creation(view, topics).await {
+    let attempts = async {
+        let rejected = request_creation(view, topics.iter().collect(), true).await?;
+        if rejected.is_empty() {
+            return Ok(rejected);
+        }
+        // A policy of the other cluster may limit max.message.bytes, or forbid to set it.
+        let again = rejected.into_iter().map(|(topic, _)| topic);
+        request_creation(view, again.collect(), false).await
+    };
+    let rejected = match attempts.await {
         Ok(rejected) => rejected,
         Err(error) if error.is_transient() => Vec::new(),
         Err(error) => Vec::from_iter(topics.iter().map(|topic| (topic, error.to_string()))),
@@ -100,17 +134,15 @@ pub(super) async fn create(
 /// Returns the topics that the other cluster rejects for good, with the reasons.
 async fn request_creation<'a>(
     view: &RemoteView,
-    topics: &'a [NewTopic],
+    topics: Vec<&'a NewTopic>,
+    sets_size: bool,
 ) -> Result<Vec<(&'a NewTopic, String)>, ClientError> {
     let creatable = topics.iter().map(|topic| {
-        let policy = CreatableTopicConfig::default()
-            .with_name(StrBytes::from_static_str("cleanup.policy"))
-            .with_value(Some(StrBytes::from_static_str(topic.cleanup_policy)));
         CreatableTopic::default()
             .with_name(TopicName(StrBytes::from_string(topic.name.clone())))
             .with_num_partitions(topic.partition_count as i32)
             .with_replication_factor(-1)
-            .with_configs(vec![policy])
+            .with_configs(topic.configs(sets_size))
     });
     let request = CreateTopicsRequest::default()
         .with_topics(creatable.collect())
@@ -126,7 +158,7 @@ async fn request_creation<'a>(
     let response = connection.send(&request, version, CREATE_TIMEOUT).await?;
     let results = response.topics.iter();
     let results = BTreeMap::from_iter(results.map(|result| (result.name.as_str(), result)));
-    let rejected = topics.iter().filter_map(|topic| {
+    let rejected = topics.into_iter().filter_map(|topic| {
         let result = results.get(topic.name.as_str())?;
         let error = ResponseError::try_from_code(result.error_code)?;
         let is_lasting = error != ResponseError::TopicAlreadyExists && !error.is_retriable();

@@ -207,6 +207,18 @@ fn a_rejected_record_stops_its_partition_until_it_is_skipped_or_accepted() {
 }
 
 #[test]
+fn a_topic_that_the_link_creates_accepts_the_largest_local_record() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let mut site = Node::start(&runtime, SITE, &[("message.max.bytes", "2000000")]).await;
+        let _hub = Node::start(&runtime.machine(HUB), HUB, &[]).await;
+        site.produce(&[&"x".repeat(1_999_900)]).await;
+        site.push_to(HUB, 0).await;
+        assert_eq!(site.settle().await.record_count, 1);
+    });
+}
+
+#[test]
 fn links_in_both_directions_do_not_return_a_record() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(async {

@@ -8,6 +8,7 @@ use highwater_testbed::ClientError;
 use highwater_types::TopicIdPartition;
 
 use super::pair::{Pair, metadata_of, persist};
+use super::plan::LinkStep;
 use crate::client::admin::{self, TOPIC_ALREADY_EXISTS};
 use crate::client::direct::DirectClient;
 use crate::client::records::decode_batches;
@@ -45,7 +46,8 @@ pub(super) async fn create_initial(pair: &Pair) -> Result<(), Failure> {
             create(pair, source, name).await?;
         }
     }
-    if plan.topics_exist && !plan.is_pull() {
+    // A topic that the link creates would accept the oversized records.
+    if (plan.topics_exist || plan.has_step(LinkStep::Oversized)) && !plan.is_pull() {
         let name = format!("{}{ORDERS}", prefix_of(pair, &pair.here));
         create_with(&pair.other, &name, 1 + i32::from(plan.partitions) % 3, &[]).await?;
     }

@@ -111,11 +111,13 @@ impl Session {
         let metadata = self.context.broker.metadata();
         let state = metadata.state();
         let topic = state.topic_by_id(id)?;
-        let policy = metadata.topic_settings(topic).cleanup_policy;
+        let settings = metadata.topic_settings(topic);
+        let policy = settings.cleanup_policy;
         Some(NewTopic {
             id,
             name,
             partition_count: topic.partitions.len(),
+            batch_bytes_max: settings.batch_bytes_max,
             cleanup_policy: match (policy.compact, policy.delete) {
                 (true, true) => "compact,delete",
                 (true, false) => "compact",
