@@ -96,6 +96,12 @@ impl Client {
         self.cluster_id.get() == Some(&cluster.id)
     }
 
+    /// Whether a broker now delays the requests for several seconds, because of a quota.
+    #[must_use]
+    pub fn is_throttled(&self) -> bool {
+        self.endpoint.runtime.mono() < self.endpoint.throttled_until.get()
+    }
+
     /// The open connection to `broker`, or a new one. Concurrent callers share one attempt, which
     /// continues if they give up.
     ///

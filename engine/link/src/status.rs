@@ -20,6 +20,19 @@ pub(crate) enum Task {
     Groups,
 }
 
+/// Explains the lag of `partitions` by the other cluster's `quota`, unless they have another problem.
+pub(crate) fn note_throttling(partitions: &mut [PartitionLinkStatus], quota: &str) {
+    let problem = LinkProblem::passing(format!(
+        "the other cluster throttles the link. Raise the quota {quota} or request_percentage of its \
+         user or client id there"
+    ));
+    for status in partitions {
+        if status.problem.is_none() && (status.lag_records != Some(0) || status.lag_ms > 0) {
+            status.problem = Some(problem.clone());
+        }
+    }
+}
+
 /// The status of one link on this broker.
 pub(crate) struct StatusBoard {
     runtime: Runtime,

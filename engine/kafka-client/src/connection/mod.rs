@@ -6,6 +6,7 @@ mod patience;
 mod state;
 mod task;
 
+use std::cell::Cell;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,6 +35,8 @@ pub(crate) struct Endpoint {
     pub(crate) options: ClientOptions,
     /// Notified when a connection becomes ready or closes.
     pub(crate) changed: Notify,
+    /// When the last long pause ends that a broker has demanded.
+    pub(crate) throttled_until: Cell<Duration>,
     dialer: Arc<dyn Dialer>,
     patience: Patience,
 }
@@ -59,6 +62,7 @@ impl Endpoint {
             runtime: runtime.clone(),
             options,
             changed: Notify::default(),
+            throttled_until: Cell::default(),
             dialer,
             patience: Patience::default(),
         }

@@ -22,6 +22,9 @@ use crate::session::{Call, Expected, Session, SessionError, unsupported};
 /// The longest `throttle_time_ms` that is honoured. A broker that means it stops reading anyway.
 const THROTTLE_MAX: Duration = Duration::from_secs(300);
 
+/// A shorter `throttle_time_ms` is not reported by [`crate::Client::is_throttled`].
+const THROTTLE_REPORTED_MIN: Duration = Duration::from_secs(3);
+
 pub(super) struct Shared {
     pub(super) endpoint: Rc<Endpoint>,
     pub(super) address: String,
@@ -151,10 +154,12 @@ impl Shared {
         let throttle_ms = (oldest.deliver)(oldest.expected.body(frame)?, counted)?;
         let now = self.now();
         let pause = Duration::from_millis(throttle_ms.try_into().unwrap_or(0));
-        self.state
-            .borrow_mut()
-            .session
-            .throttle(now, pause.min(THROTTLE_MAX));
+        let pause = pause.min(THROTTLE_MAX);
+        if pause >= THROTTLE_REPORTED_MIN {
+            let until = &self.endpoint.throttled_until;
+            until.set(until.get().max(now + pause));
+        }
+        self.state.borrow_mut().session.throttle(now, pause);
         self.endpoint
             .patience
             .on_response(oldest.request_len, now - oldest.sent_at);

@@ -241,8 +241,10 @@ fn a_peer_that_is_not_plaintext_kafka_is_not_transient_but_a_refusal_is() {
 fn a_throttled_connection_delays_its_next_request() {
     let world = World::new();
     let connection = world.connect();
+    assert!(!world.client.is_throttled());
     world.broker.throttle_ms.set(100_000);
     world.runtime.block_on(produce(&connection, 1)).unwrap();
+    assert!(world.client.is_throttled());
     let (result, elapsed) = world.timed(produce(&connection, 1));
     assert!(result.is_ok());
     assert_eq!(elapsed.as_secs(), 100);

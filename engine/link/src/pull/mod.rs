@@ -40,6 +40,7 @@ pub(crate) use self::epochs::copied_epoch;
 use self::partition::PulledPartition;
 use self::router::Source;
 use crate::context::LinkContext;
+use crate::status::note_throttling;
 
 /// Runs until the link stops on this broker.
 pub(crate) fn run(context: &Arc<LinkContext>) -> LocalBoxFuture<'_, ()> {
@@ -112,6 +113,9 @@ impl Pull {
             }
             old.values().for_each(|partition| partition.retire());
             self.partitions.replace(partitions);
+            if (self.source.client.borrow().as_ref()).is_some_and(|client| client.is_throttled()) {
+                note_throttling(&mut statuses, "consumer_byte_rate");
+            }
             self.context.status.set_partitions(statuses);
             if is_changed || !old.is_empty() {
                 self.source.request_metadata();

@@ -26,7 +26,7 @@ use super::session::{self, Session};
 use super::source::{ReadPlan, SkipError};
 use super::{Skip, read};
 use crate::context::{COMMIT_TIMEOUT, LinkContext};
-use crate::status::Task;
+use crate::status::{Task, note_throttling};
 
 /// After a crash, the records of about this time are repeated.
 const STORE_INTERVAL: Duration = Duration::from_secs(2);
@@ -189,6 +189,9 @@ impl Pusher {
         let mut partitions = self.leaders.tick(&mut self.sender, now);
         if self.context.broker.lease_expired() {
             partitions.clear();
+        }
+        if self.session.as_ref().is_some_and(Session::is_throttled) {
+            note_throttling(&mut partitions, "producer_byte_rate");
         }
         status.set_partitions(partitions);
         let Some(session) = &self.session else {

@@ -120,6 +120,13 @@ impl Session {
         calls.into_iter().find_map(|call| call.failure.as_ref())
     }
 
+    /// Whether a quota of the other cluster delays the requests for several seconds.
+    pub(super) fn is_throttled(&self) -> bool {
+        self.client
+            .as_ref()
+            .is_some_and(|client| client.is_throttled())
+    }
+
     /// The bytes of records that fill all pipelines, and the same again in the queues behind them.
     pub(super) fn bytes_useful(&self) -> usize {
         let allowance = self.context.rate_allowance().1;
