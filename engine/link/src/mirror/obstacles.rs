@@ -23,6 +23,11 @@ pub(super) enum Obstacle {
     HasMembers,
     #[error("the group still commits offsets at the source. Stop its consumers")]
     NewOffsets,
+    #[error(
+        "it mirrors no topic. Check --topics, and the ACLs of the link's user at the source. To end \
+         the link anyway, use `highwater link remove`"
+    )]
+    NoTopics,
     #[error(transparent)]
     Partition(PartitionFault),
     #[error(transparent)]

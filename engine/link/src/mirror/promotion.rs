@@ -199,6 +199,9 @@ impl Attempt<'_> {
 
     /// Checks that each selected topic is mirrored with all of its partitions.
     fn check_topics(&mut self, snapshot: &Snapshot) {
+        if snapshot.mirrored.iter().next().is_none() {
+            self.reject("the link", &Obstacle::NoTopics);
+        }
         let cluster = &snapshot.view.cluster;
         for (name, problem) in &snapshot.problems {
             let local = snapshot.mirrored.get(name).map(|topic| &topic.local);

@@ -38,6 +38,7 @@ pub(super) async fn synchronize(
     let view = view.map_err(|error| error.to_string())?;
     let mut problems = Problems::new();
     let candidates = candidates(&context.broker.metadata().state(), &view, &mut problems);
+    let selects_nothing = candidates.is_empty() && problems.is_empty();
     let changes = plan(context, &view, candidates, &mut problems).await?;
     let changes = still_valid(remote, &view, changes, &mut problems).await;
     let changes = changes.map_err(|error| error.to_string())?;
@@ -52,7 +53,15 @@ pub(super) async fn synchronize(
     let reported = problems
         .iter()
         .map(|(name, problem)| (shown(name), problem.clone()));
-    context.status.set_topic_problems(reported.collect());
+    let mut reported = Vec::from_iter(reported);
+    let state = context.broker.metadata().state();
+    if selects_nothing && state.linked_topics(&view.link).next().is_none() {
+        let why = "--topics selects no topic of the source. Check the patterns, and that the link's \
+                   user may describe the topics there";
+        let patterns = shown(&view.link.definition.topics.to_string());
+        reported.push((patterns, LinkProblem::passing(why)));
+    }
+    context.status.set_topic_problems(reported);
     Ok((view, problems))
 }
 

@@ -204,6 +204,18 @@ fn a_promotion_waits_for_an_idle_source_and_copies_the_final_offsets() {
 }
 
 #[test]
+fn a_link_that_selects_no_topic_says_so_and_is_not_promoted() {
+    let runtime = TestRuntime::new(5);
+    runtime.block_on(async {
+        let mut world = World::start(&runtime, 1, &[]).await;
+        produce(&mut world.there, "t", &["a"]).await;
+        world.add_link("typo*").await;
+        assert_eq!(world.problems().await, [("typo*".to_owned(), false)]);
+        assert!(world.rejection().await.contains("mirrors no topic"));
+    });
+}
+
+#[test]
 fn copied_offsets_expire_only_after_their_link_has_ended() {
     let runtime = TestRuntime::new(3);
     runtime.block_on(async {
