@@ -95,10 +95,23 @@ fn a_pulled_topic_is_read_only_until_it_is_promoted() {
     node.fails("link promote l --force", 2, "t-0: copied up to offset 3");
     node.fails("topic alter t -p 2", 1, "link");
 
+    assert!(!node.ok("link status l").contains("No groups"));
     assert!(node.ok("link promote l").contains("1 topic writable"));
     node.produce("t", "d\n");
     assert_eq!(node.ok("consume t -g billing -n 2"), "c\nd\n");
     assert_eq!(node.ok("link status -o json").trim(), "[]");
+}
+
+#[test]
+fn a_pull_link_without_groups_says_so_and_its_promotion_announces_itself() {
+    let (source, node) = (Node::filled(&[]), Node::start(&[]));
+    node.ok(&format!(
+        "link add l --from {} --topics t",
+        source.broker.addr
+    ));
+    node.await_status("the records", |link| link["partitions"][0]["position"] == 3);
+    assert!(node.ok("link status l").contains("No groups are selected"));
+    node.fails("link promote l", 0, "may still complete");
 }
 
 #[test]

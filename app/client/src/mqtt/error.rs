@@ -189,7 +189,8 @@ impl Cause {
                  Kafka topic (see `highwater map list`)."
             }
             ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR => {
-                "For $presence, this means that presence is off. Turn it on with \
+                "For a publish, a link may mirror the topic, which is then read-only (see `highwater \
+                 link status`). For $presence, this means that presence is off. Turn it on with \
                  `highwater config set mqtt.presence.enable=true`."
             }
             ReasonCode::ADMINISTRATIVE_ACTION => {

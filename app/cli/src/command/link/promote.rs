@@ -68,6 +68,10 @@ pub(super) fn run(args: &PromoteArgs) -> Result<(), Failure> {
 }
 
 fn promote(client: &mut Client, name: &str) -> Result<(), Failure> {
+    output::note(&format!(
+        "promoting link {name:?}, which may still complete if this command is interrupted; \
+         `highwater link status` then no longer lists it"
+    ));
     let mut progress = Progress::default();
     loop {
         match request(client, name)? {

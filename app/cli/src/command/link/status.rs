@@ -5,6 +5,7 @@ use std::io::Write;
 
 use clap::Args;
 use highwater_client::admin::links::{LinkView, seconds_text};
+use highwater_types::LinkDirection;
 use serde_json::json;
 
 use crate::command::failure::{Failure, exit};
@@ -22,6 +23,11 @@ operator) or incomplete (a leader has not reported). If one is failing or blocke
 
 LAG counts the offsets that are not copied yet; a + marks a lower bound. BEHIND is how long the oldest
 of them may have waited. MISSED counts the offsets that were deleted before they were copied.";
+
+const NO_GROUPS: &str = "
+No groups are selected, so consumers will have no offsets here after a promotion. To copy them, repeat
+`highwater link add` with --groups and --replace.
+";
 
 /// How many problems of each link the list of all links shows.
 const PROBLEMS_MAX: usize = 10;
@@ -45,7 +51,14 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
         (Output::Json, true) => output::print_json(&json!(links[0]))?,
         (Output::Json, false) => output::print_json(&json!(links))?,
         (Output::Table, true) => {
-            let text = overview(&links) + &details(&links[0]) + &problems(&links[0], usize::MAX);
+            let mut text = overview(&links) + &details(&links[0]);
+            if let LinkDirection::Pull { groups, .. } = &statuses[0].definition.direction
+                && groups.including().next().is_none()
+                && !links[0].is_restricted
+            {
+                text.push_str(NO_GROUPS);
+            }
+            text.push_str(&problems(&links[0], usize::MAX));
             terminal::stdout().write_all(text.as_bytes())?;
         }
         (Output::Table, false) => {
