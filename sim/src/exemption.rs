@@ -112,9 +112,6 @@ pub enum Exemption {
     /// A mirrored partition has stopped after its source may have lost records, and the two final
     /// logs do not show the difference.
     LinkSourceCut,
-    /// A mirror is not compared with a single node that may have lost records without a new leader
-    /// epoch, which no consumer can detect (docs/users/guarantees.md).
-    LinkSourceEpochKept,
 }
 
 impl Exemption {
@@ -196,7 +193,6 @@ impl Exemption {
             Self::LinkFailedOver => "link-failed-over",
             Self::LinkProducerExpired => "link-producer-expired",
             Self::LinkSourceCut => "link-source-cut",
-            Self::LinkSourceEpochKept => "link-source-epoch-kept",
         }
     }
 }

@@ -8,7 +8,6 @@ use crate::client::retry::retry;
 use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::plan::LOSSY_PARTITION;
-use crate::run::Run;
 use crate::workloads::links::ledger;
 use crate::workloads::links::pair::{Pair, ledger_of, metadata_of};
 use crate::workloads::links::steps::delete_topic;
@@ -35,15 +34,6 @@ pub(super) async fn check_and_repair(pair: &Pair) -> Result<(), Failure> {
                 format!("{}-{index}", topic.name),
             );
             let is_lossy = *topic.name == LOSSY_PARTITION.topic_name();
-            if is_lossy
-                && pair.here.exemptions.excuses(
-                    Exemption::LinkSourceEpochKept,
-                    may_have_kept_epoch(&pair.other),
-                )
-            {
-                stale.push(&topic.name);
-                continue;
-            }
             let has_diverged = if is_lossy {
                 has_lost_copied_records(pair).await?
             } else {
@@ -92,12 +82,6 @@ pub(super) async fn check_and_repair(pair: &Pair) -> Result<(), Failure> {
         await_new_copies(pair).await
     })
     .await
-}
-
-fn may_have_kept_epoch(source: &Run) -> bool {
-    let has_failed_sync = source.cluster.node(1).data_losses().failed_syncs > 0;
-    source.cluster.is_single_node()
-        && (has_failed_sync || source.marks.count("startup.epochs-kept") > 0)
 }
 
 /// Whether the mirror of [`LOSSY_PARTITION`] has a record that the source no longer has.
