@@ -300,7 +300,8 @@ def test_nothing_is_written_or_replaced_unless_the_whole_import_can_succeed(laun
     extra.write_text("plugin /x.so\n")
     assert "STOPS THE IMPORT" in run(*site.import_command(), code=1)
     extra.write_text(f"listener {site.kafka_port} 127.0.0.1\n")
-    assert "needs the same port" in run(*site.import_command(), code=1)
+    rejected = subprocess.run(site.import_command(), capture_output=True, text=True, check=False)
+    assert rejected.returncode == 1 and "needs the same port" in rejected.stdout, rejected
     assert not site.new.exists()
 
     site.new.mkdir()
