@@ -29,7 +29,7 @@ pub enum LinkProgress {
 pub struct PushProgress {
     /// Every record below it was acknowledged by the other cluster, or is counted here.
     pub position: Offset,
-    /// The leader epoch of the record before `position`, to detect that this log has lost it.
+    /// The leader epoch of the last acknowledged record, to detect that this log has lost it.
     pub last_epoch: Option<LeaderEpoch>,
     /// By remote partition: the local offset, above `position`, below which all records for that
     /// partition were acknowledged.

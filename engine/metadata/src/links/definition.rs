@@ -108,10 +108,10 @@ pub(crate) fn changed_link(
     match old.map(|old| (&old.definition.direction, &definition.direction)) {
         None => {}
         // The destination may be rebuilt or exchanged; the link continues at its position.
-        Some((LinkDirection::Push { prefix: old, .. }, LinkDirection::Push { prefix, .. })) => {
-            if old != prefix {
-                return Err(LinkError::Immutable("the prefix"));
-            }
+        Some((LinkDirection::Push { prefix: old, .. }, LinkDirection::Push { prefix, .. }))
+            if old == prefix => {}
+        Some((LinkDirection::Push { .. }, LinkDirection::Push { .. })) => {
+            return Err(LinkError::Immutable("the prefix"));
         }
         Some((LinkDirection::Pull { .. }, LinkDirection::Pull { .. })) => {
             if let Some(expected) = old.and_then(|old| old.remote_cluster_id.clone()) {
