@@ -45,6 +45,14 @@ pub enum MirrorError {
     /// A record of this many bytes does not fit into a replica fetch.
     #[error("a record has {0} bytes, and at most {max} can be stored", max = sparse::RECORD_BYTES_MAX)]
     RecordTooLarge(usize),
+    /// A compressed record needs more memory than the caller allows.
+    #[error("a record has {len} bytes after decompression, and the limit is {max}")]
+    InflatedTooLarge {
+        /// Its size in bytes.
+        len: usize,
+        /// The limit of [`Converter::step`].
+        max: usize,
+    },
 }
 
 /// What the header of a fetched batch says. No checksum has confirmed it.
@@ -136,8 +144,11 @@ impl Converter {
         self.next..self.end
     }
 
-    /// Adds the next batches to `out`, until their frames have `bytes_max` bytes. One highly
-    /// compressed batch may add up to about 32 MiB and one record more. It belongs on a thread pool.
+    /// Adds the next batches to `out`, until their frames have `bytes_max` bytes. It belongs on a
+    /// thread pool.
+    ///
+    /// A compressed batch of any size is converted in parts that have about `inflated_bytes_max` bytes
+    /// and one record more. No record in it may be larger than that limit.
     ///
     /// # Errors
     /// [`MirrorError`] for the batch at the start of [`Converter::remaining`]. What was added to `out`
@@ -145,10 +156,11 @@ impl Converter {
     pub fn step(
         &mut self,
         bytes_max: usize,
+        inflated_bytes_max: usize,
         scratch: &mut Scratch,
         out: &mut Vec<StagedBatch>,
     ) -> Result<(), MirrorError> {
-        let result = self.convert(bytes_max, scratch, out);
+        let result = self.convert(bytes_max, inflated_bytes_max, scratch, out);
         self.put_gap(out);
         assert!(
             self.gap_end <= self.end,
@@ -162,6 +174,7 @@ impl Converter {
     fn convert(
         &mut self,
         bytes_max: usize,
+        inflated_bytes_max: usize,
         scratch: &mut Scratch,
         out: &mut Vec<StagedBatch>,
     ) -> Result<(), MirrorError> {
@@ -189,10 +202,11 @@ impl Converter {
             if self.filter.keeps(&header) && self.gap_end < offsets.end {
                 let payload = &wire[HEADER_BYTES..];
                 let wanted = self.gap_end..offsets.end;
-                let whole = (wanted == offsets).then(|| decode_whole(&header, payload, scratch));
+                let whole = (wanted == offsets)
+                    .then(|| decode_whole(&header, payload, inflated_bytes_max, scratch));
                 let batches = match whole.flatten() {
                     Some(batch) => vec![batch],
-                    None => sparse::convert(&header, payload, wanted, scratch)?,
+                    None => sparse::convert(&header, payload, wanted, inflated_bytes_max, scratch)?,
                 };
                 if !batches.is_empty() {
                     len += batches.iter().map(StagedBatch::len).sum::<usize>();
@@ -231,6 +245,7 @@ impl Converter {
 fn decode_whole(
     header: &BatchHeader,
     payload: &[u8],
+    inflated_bytes_max: usize,
     scratch: &mut Scratch,
 ) -> Option<StagedBatch> {
     let extra = usize::try_from(header.record_count)
@@ -248,7 +263,7 @@ fn decode_whole(
     let is_append_time = header.attributes & attribute::APPEND_TIME != 0;
     let limits = Limits {
         batch_bytes_max: usize::MAX,
-        inflated_bytes_max: BATCH_BYTES,
+        inflated_bytes_max: BATCH_BYTES.min(inflated_bytes_max),
         timestamps: if is_append_time {
             Timestamps::Append
         } else {

@@ -9,7 +9,9 @@ use highwater_types::{LeaderEpoch, Offset, TopicId};
 use super::{BATCH_BYTES, MirrorError};
 use crate::inflate::Inflate;
 use crate::record::RawRecord;
-use crate::{BatchError, BatchHeader, RecordError, RecordReason, Scratch, attribute, varint};
+use crate::{
+    BatchError, BatchHeader, Codec, RecordError, RecordReason, Scratch, attribute, varint,
+};
 
 /// With the records before it in its batch, a larger record may not fit into a replica fetch.
 pub(super) const RECORD_BYTES_MAX: usize = 110 << 20;
@@ -19,6 +21,8 @@ const INFLATED_BYTES_MAX: usize = 1 << 30;
 
 /// One call returns at most this many batches. The next one decompresses from the start again.
 const PIECES_MAX: usize = 4;
+/// Bounds how often a batch is decompressed again under a low limit.
+const PIECE_BYTES_MIN: usize = 256 << 10;
 
 /// Converts the records in `wanted`, which ends where the batch does. The results are contiguous from
 /// its start, and may end early. There are none if no record is wanted.
@@ -26,6 +30,7 @@ pub(super) fn convert(
     header: &BatchHeader,
     payload: &[u8],
     wanted: Range<Offset>,
+    inflated_bytes_max: usize,
     scratch: &mut Scratch,
 ) -> Result<Vec<StagedBatch>, MirrorError> {
     let (count, bytes) = (header.record_count, payload.len());
@@ -34,12 +39,20 @@ pub(super) fn convert(
     if count == 0 {
         return Ok(Vec::new());
     }
-    let mut inflate = scratch.inflate(header.codec()?, payload, INFLATED_BYTES_MAX);
+    let codec = header.codec()?;
+    // The records of an uncompressed batch are in memory already.
+    let len_max = if codec == Codec::None {
+        usize::MAX
+    } else {
+        inflated_bytes_max
+    };
+    let piece_len = (len_max / PIECES_MAX).clamp(PIECE_BYTES_MIN, BATCH_BYTES);
+    let mut inflate = scratch.inflate(codec, payload, INFLATED_BYTES_MAX);
     let (mut pieces, mut piece) = (Vec::new(), Piece::new(header, wanted.start));
     let mut previous_delta = -1;
     for index in 0..count {
         let reject = |reason| BatchError::Record(RecordError { index, reason });
-        let body = next_body(&mut inflate, index)?;
+        let body = next_body(&mut inflate, index, len_max)?;
         let record = RawRecord::parse(&inflate.window()[body.clone()]).map_err(reject)?;
         let delta = record.offset_delta;
         if delta <= previous_delta || delta > header.last_offset_delta {
@@ -51,7 +64,7 @@ pub(super) fn convert(
             if body.len() > RECORD_BYTES_MAX {
                 return Err(MirrorError::RecordTooLarge(body.len()));
             }
-            if piece.frames.len() >= BATCH_BYTES {
+            if piece.frames.len() >= piece_len {
                 let full = std::mem::replace(&mut piece, Piece::new(header, offset));
                 pieces.extend(full.finish(offset));
                 if pieces.len() == PIECES_MAX {
@@ -71,12 +84,22 @@ pub(super) fn convert(
 }
 
 /// Fills the window until it has the record `index`, and returns where that is, without its length.
-fn next_body(inflate: &mut Inflate<'_>, index: u32) -> Result<Range<usize>, MirrorError> {
+fn next_body(
+    inflate: &mut Inflate<'_>,
+    index: u32,
+    len_max: usize,
+) -> Result<Range<usize>, MirrorError> {
     let reject = |reason| BatchError::Record(RecordError { index, reason }).into();
     loop {
         let mut rest = inflate.window();
         match varint::take_i32(&mut rest) {
             Ok(len @ ..0) => return Err(reject(RecordReason::Length(len))),
+            Ok(len) if len as usize > len_max => {
+                return Err(MirrorError::InflatedTooLarge {
+                    len: len as usize,
+                    max: len_max,
+                });
+            }
             Ok(len) if len as usize <= rest.len() => {
                 let start = inflate.window().len() - rest.len();
                 return Ok(start..start + len as usize);

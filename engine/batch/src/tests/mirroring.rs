@@ -40,7 +40,12 @@ fn mirrored(
     let mut served = BytesMut::new();
     while !converter.remaining().is_empty() {
         let mut batches = Vec::new();
-        converter.step(1, &mut Scratch::new(), &mut batches)?;
+        converter.step(
+            1,
+            Limits::INFLATED_BYTES_MAX,
+            &mut Scratch::new(),
+            &mut batches,
+        )?;
         for mut batch in batches {
             assert!(batch.len() < 20 << 20, "{batch:?} is not split");
             batch.assign(crc_seed(), next, LeaderEpoch(3));
@@ -113,6 +118,25 @@ fn a_batch_that_decompresses_to_more_than_a_step_is_split() {
     let wire = write(&source, Codec::Zstd).freeze();
     let served = mirrored(&wire, &[], 0..14).expect("it is valid");
     assert!(records_of(served, &[], 0) == source.records);
+}
+
+#[test]
+fn a_step_decompresses_about_its_limit_and_no_larger_record() {
+    const LIMIT: usize = 1 << 20;
+    let step = |value_len, count, codec| {
+        let record = WireRecord::new(5, None, Some(Bytes::from(vec![0; value_len])));
+        let wire = write(&WireBatch::of(vec![record; count]), codec).freeze();
+        let mut converter = Converter::new(wire, Vec::new(), Offset(0)..Offset(count as u64));
+        let mut batches = Vec::new();
+        converter.step(1, LIMIT, &mut Scratch::new(), &mut batches)?;
+        Ok(batches.iter().map(|batch| batch.len()).sum::<usize>())
+    };
+    assert!(step(10_000, 600, Codec::Zstd).is_ok_and(|len| len < LIMIT + 50_000));
+    assert!(matches!(
+        step(2 * LIMIT, 1, Codec::Zstd),
+        Err(MirrorError::InflatedTooLarge { .. })
+    ));
+    assert!(step(2 * LIMIT, 1, Codec::None).is_ok());
 }
 
 #[test]

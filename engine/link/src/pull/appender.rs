@@ -74,8 +74,8 @@ pub(super) async fn run(pull: &Pull) {
         }
         let (mut owners, mut converters) = (Vec::new(), Vec::new());
         for (partition, queued) in std::iter::from_fn(|| next_turn(pull)).take(JOB_PARTITIONS_MAX) {
+            converters.push((queued.converter, inflated_bytes_max(pull, &partition)));
             owners.push((partition, queued.wire_len, queued.memory));
-            converters.push(queued.converter);
         }
         if owners.is_empty() {
             if appender.blocked.borrow().is_empty() {
@@ -172,6 +172,13 @@ fn next_turn(pull: &Pull) -> Option<(Rc<PulledPartition>, Queued)> {
     }
 }
 
+/// The limit that Produce has too, which follows from `memory.limit`. A deleted topic gets no records.
+fn inflated_bytes_max(pull: &Pull, partition: &PulledPartition) -> usize {
+    let catalog = pull.context.broker.catalog();
+    let topic = catalog.with_id(partition.key().topic);
+    topic.map_or(0, |topic| topic.settings.inflated_batch_bytes_max as usize)
+}
+
 fn awaits_followers(partition: &PulledPartition) -> bool {
     let offsets = partition.replica.offsets();
     offsets.end.since(offsets.high_watermark) >= UNCOMMITTED_OFFSETS_MAX
@@ -182,23 +189,26 @@ fn problem_of(rejection: &AppendRejection) -> LinkProblem {
     LinkProblem::passing(format!("cannot append here: {rejection}"))
 }
 
-/// Runs one step of each converter, until the results have `bytes_max` bytes.
+/// Runs one step of each converter with its limit on decompression, until the results have `bytes_max` bytes.
 fn convert(
-    converters: Vec<Converter>,
+    converters: Vec<(Converter, usize)>,
     bytes_max: usize,
     mut scratch: Scratch,
 ) -> (Vec<Step>, Scratch) {
     let mut left = bytes_max.max(1);
-    let steps = converters.into_iter().map(|mut converter| {
-        let mut batches = Vec::new();
-        let result = (left > 0).then(|| converter.step(left, &mut scratch, &mut batches));
-        left = left.saturating_sub(batches.iter().map(StagedBatch::len).sum());
-        Step {
-            converter,
-            batches,
-            result,
-        }
-    });
+    let steps = converters
+        .into_iter()
+        .map(|(mut converter, inflated_bytes_max)| {
+            let mut batches = Vec::new();
+            let result = (left > 0)
+                .then(|| converter.step(left, inflated_bytes_max, &mut scratch, &mut batches));
+            left = left.saturating_sub(batches.iter().map(StagedBatch::len).sum());
+            Step {
+                converter,
+                batches,
+                result,
+            }
+        });
     let steps = steps.collect();
     scratch.shrink();
     (steps, scratch)

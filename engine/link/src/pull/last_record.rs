@@ -18,6 +18,8 @@ use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 
 /// How many batches are read to find a record before the placeholders at the end of a log.
 const READS_MAX: usize = 64;
+/// A comparison decompresses records up to this size, or up to that of the stored batch.
+const INFLATED_BYTES_MIN: usize = 1 << 20;
 
 /// A record of the local log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,7 +121,8 @@ impl LastRecord {
                 });
             let mut find = |aborted| {
                 let offsets = self.offset..span.offsets.end;
-                first_record(Converter::new(records.clone(), aborted, offsets), scratch)
+                let converter = Converter::new(records.clone(), aborted, offsets);
+                first_record(converter, self.batch_len.max(INFLATED_BYTES_MIN), scratch)
             };
             return Some(match find(aborted) {
                 Err(_) => Comparison::Absent,
@@ -138,10 +141,11 @@ impl LastRecord {
 /// The record at the first offset of `converter`, as it would be stored.
 fn first_record(
     mut converter: Converter,
+    inflated_bytes_max: usize,
     scratch: &mut Scratch,
 ) -> Result<Option<Digest>, MirrorError> {
     let (offset, mut batches) = (converter.remaining().start, Vec::new());
-    converter.step(1, scratch, &mut batches)?;
+    converter.step(1, inflated_bytes_max, scratch, &mut batches)?;
     Ok(batches.first_mut().and_then(|batch| {
         batch.assign(CrcSeed::new(TopicId::NONE, 0), offset, LeaderEpoch(0));
         let first = batch.frames().next()?;

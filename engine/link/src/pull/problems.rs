@@ -30,6 +30,10 @@ pub(super) fn bad_batch(offset: Offset, error: &MirrorError) -> LinkProblem {
             "the source's records at offset {offset} have the message format v{version}, and a link \
              copies only v2. Use `highwater import` instead. To go on without these records, {DELETE}"
         ),
+        MirrorError::InflatedTooLarge { .. } => format!(
+            "cannot copy the source's batch at offset {offset}: {error}. Raise memory.limit, or the \
+             broker's inflated.batch.bytes.max"
+        ),
         error => format!(
             "cannot copy the source's batch at offset {offset}: {error}. If the source's replica is \
              corrupt, move the leadership to another one. To go on without these records, {DELETE}"
