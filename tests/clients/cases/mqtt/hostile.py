@@ -244,10 +244,10 @@ def filters_and_wills_cannot_take_unbounded_memory(world):
     with unharmed(world, 700):
         deep = [world.connect(node=1).subscribe(f"{number}" + "/" * 60_000)[0] for number in range(40)]
         assert deep[0] == 1 and deep[-1] == 0x97, f"reason codes for deep filters: {deep}"
-        repeating = with_full_window(world)
-        assert any(repeating.subscribe(*["f" * 65_000] * 100)[-1] == 0x97 for _ in range(5)), "repeats are free"
         for _ in range(4):
             world.subscriber("small/+/#", node=1)
+        repeating = with_full_window(world)
+        assert any(repeating.subscribe(*["f" * 65_000] * 100)[-1] == 0x97 for _ in range(5)), "repeats are free"
         will = Message("will", b"", 0, properties={"user": [("k", "v" * 60_000)] * 5})
         equal(world.socket().connect("large-will", will=will), 0x97, "CONNACK for a large will")
 
