@@ -14,7 +14,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "advertised.listeners",
         Kind::Listeners,
         None,
-        "The address that clients of each Kafka listener are told to connect to; an entry without a name is for the first listener, and port 0 means the bound port. Defaults to the address in `listeners`, with `0.0.0.0` replaced by the host name. Set it when clients reach the broker under a different name.",
+        "The addresses that the broker tells Kafka clients to connect to, one for each listener. Set it when clients reach the broker under another name, as with Docker or NAT. By default, it is the address in `listeners`, with `0.0.0.0` replaced by the host name. An entry without a name is for the first listener, and port 0 means the port that was bound.",
     )
     .at_start(),
     key(
@@ -29,13 +29,13 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("true"),
         "Whether leadership returns to each partition's preferred (first) replica when that replica is in the ISR. Checked every `leader.imbalance.check.interval.seconds`.",
     ),
-    key("auto.rebalance.enable", bool(), Some("false"), "Whether the controller starts a rebalance when all brokers are up and the replica or leader count of one is more than 10 % from even, as after adding a broker. Checked every `leader.imbalance.check.interval.seconds`. Specific to Highwater."),
+    key("auto.rebalance.enable", bool(), Some("false"), "Whether the controller moves replicas by itself to even out the brokers, for example after one was added. It does so when all brokers are up, and one has over 10 % more or fewer replicas or leaders than its even share. It checks every `leader.imbalance.check.interval.seconds`. Specific to Highwater."),
     key("auto.rebalance.throttled.rate", long(0), Some("52428800"), "The bytes per second that each broker may send, and receive, for an automatic rebalance; 0 is no limit. Specific to Highwater."),
     key(
         "broker.drained",
         bool(),
         Some("false"),
-        "Set on one broker of a cluster, for example before maintenance: the broker leads no partition that another broker can lead, is not ready, and moves its MQTT clients to the other brokers. `highwater cluster drain` sets it.",
+        "Whether this broker of a cluster is drained, for example before maintenance. A drained broker hands over each partition that another broker can lead, fails the `/ready` check, and disconnects its MQTT clients so that they move to other brokers. `highwater cluster drain` sets it.",
     ),
     key(
         "broker.heartbeat.interval.ms",
@@ -56,8 +56,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("1500"),
         "The controller fences a broker that sends no heartbeat for this long, and elects new leaders for its partitions. Kafka's default is 9000.",
     ),
-    key("broker.slow.disk.latency.ms", int(1), Some("100"), "A broker's disk is slow while an fsync takes at least this long, and five times as long as on most other brokers. Specific to Highwater."),
-    key("broker.slow.disk.timeout.ms", int(0), Some("6000"), "A broker whose disk has been slow for this long gives up its leaderships, and leaves each ISR that has a replica to spare. It returns once the disk has been fast for four times as long. 0 turns the detection off. Specific to Highwater."),
+    key("broker.slow.disk.latency.ms", int(1), Some("100"), "A broker's disk counts as slow while its fsyncs take at least this long, and also five times as long as those of most other brokers. Specific to Highwater."),
+    key("broker.slow.disk.timeout.ms", int(0), Some("6000"), "A broker whose disk has been slow for this long gives up its leaderships, and leaves the ISR of each partition that has enough other in-sync replicas. It returns once its disk has been fast for four times this long. 0 turns the detection off. Specific to Highwater."),
     key(
         "cluster.nodes",
         Kind::Nodes,
@@ -69,7 +69,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "cluster.secret.file",
         Kind::Text,
         None,
-        "The file that holds the shared secret with which the nodes authenticate each other. During a rotation it has two secrets, one on each line; nodes connect if they have one in common. Without it, nodes communicate over loopback addresses only, without TLS and without `authorizer.enable`.",
+        "The file with the shared secret by which the nodes authenticate each other. While the secret is being changed, the file has two secrets, one on each line. Two nodes connect if they have a secret in common. A cluster needs this file unless its nodes use only loopback addresses, and neither TLS nor `authorizer.enable`.",
     )
     .at_start(),
     key("compression.gzip.level", Kind::GzipLevel, Some("-1"), "Default of the topic setting `compression.gzip.level`."),
@@ -105,7 +105,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "durability",
         DURABILITY,
         Some("fsync"),
-        "The `durability` of a topic that is created without one, or whose override is removed. The controller's value counts. Existing topics are not affected.",
+        "The `durability` of new topics that do not set their own. A topic also gets this value when its own is removed. Changing it does not affect existing topics. If brokers have different values, the controller's is used.",
     ),
     key(
         "fetch.max.bytes",
@@ -155,7 +155,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "journal.bytes",
         long(0),
         Some("268435456"),
-        "The maximum size of the write-ahead journal, which makes small batches for many partitions durable with one write. It grows with the load, and takes at most 2 % of the file system. With 0, or less than 65536, each partition is fsynced separately, which is as safe but slower.",
+        "The maximum size of the write-ahead journal. The journal makes small batches for many partitions durable with a single write. It grows with the load, and takes at most 2 % of the file system. A value below 65536 turns it off: each partition is then fsynced separately, which is as safe but slower.",
     ),
     key(
         "leader.imbalance.check.interval.seconds",
@@ -192,7 +192,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "log.flush.interval.messages",
         long(1),
         Some(LONG_MAX),
-        "With any value below the default, a topic that is created without a `durability` gets `durability=fsync`, whatever the broker's `durability` is. Existing topics are not affected.",
+        "Kafka's way to request fsync. With any value below the default, new topics that do not set their own `durability` get `durability=fsync`, even if the broker's default is `replicated`. Existing topics are not affected.",
     ),
     key(
         "log.flush.interval.ms",
@@ -204,7 +204,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "log.flush.offset.checkpoint.interval.ms",
         int(1),
         Some("2000"),
-        "How often the broker checkpoints the offset up to which each log is fsynced, if that has changed. Records in the journal are fsynced within three minutes. Recovery after a crash scans the logs from the checkpoint.",
+        "How often the broker writes a checkpoint, which records how far each log is fsynced. After a crash, recovery scans each log from there. Records that are durable in the journal are fsynced in their log within three minutes.",
     ),
     key("log.index.interval.bytes", int(0), Some("4096"), "Default of the topic setting `index.interval.bytes`."),
     key(
@@ -218,7 +218,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "log.key.index.interval.bytes",
         int(1),
         Some("2097152"),
-        "How many bytes a partition that MQTT subscribers read may grow before their keys are added to its key index. A returning session scans at most about this much. A log is first indexed at four times this size. Specific to Highwater.",
+        "The key index lets a returning MQTT session find its messages without reading the whole partition. New records are added to the index after a partition has grown by this many bytes, so a session scans at most about this much. A partition gets its first index at four times this size. Specific to Highwater.",
     ),
     key("log.message.timestamp.after.max.ms", long(0), Some("3600000"), "Default of the topic setting `message.timestamp.after.max.ms`."),
     key("log.message.timestamp.before.max.ms", long(0), Some("9223372036854775807"), "Default of the topic setting `message.timestamp.before.max.ms`."),
@@ -239,7 +239,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "log.scrub.interval.seconds",
         long(0),
         Some("604800"),
-        "How often a broker reads and verifies all its sealed segments, at up to 20 MiB/s. A restart continues where it was. A corrupt segment is fetched from another in-sync replica; a single broker reports it. With 0, a segment is checked only when a read finds corruption. Specific to Highwater.",
+        "How often a broker reads all its sealed segments to find corruption, at up to 20 MiB/s. After a restart, it continues where it stopped. It replaces a corrupt segment with the copy of another in-sync replica; a single broker can only report it. With 0, a segment is checked only when a read finds corruption. Specific to Highwater.",
     ),
     key("log.segment.bytes", int(1 << 20), Some("1073741824"), "Default of the topic setting `segment.bytes`.").aliases(&["max_segment_size"]),
     key("log.segment.compression", SEGMENT_COMPRESSION, Some("producer"), "Default of the topic setting `segment.compression`."),
@@ -249,7 +249,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "max.connections",
         int(1),
         Some("2147483647"),
-        "The maximum number of client connections. Further connections are closed, except that a user who has fewer replaces one of the user who has the most.",
+        "The maximum number of client connections. At the limit, a new connection is closed, unless its user has fewer connections than another user. In that case, the user with the most connections loses one instead.",
     ),
     key(
         "max.incremental.fetch.session.cache.slots",
@@ -260,8 +260,8 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     .at_start(),
     key("message.max.bytes", int(0), Some("1048588"), "Default of the topic setting `max.message.bytes`."),
     key("min.insync.replicas", int(1), Some("1"), "Default of the topic setting `min.insync.replicas`. Use the same value on all brokers: both the leader and the controller apply it."),
-    key("mqtt.bridge.files.dir", Kind::Directory, None, "The directory with the passwords and certificates that `mqtt.bridges` may name. Whoever may change that setting can send these files to any address, so keep nothing else there.").at_start(),
-    key("mqtt.bridges", Kind::Bridges, Some(""), "Connections to other MQTT brokers. Use the same value on all brokers: one of them runs each bridge.").privileged(),
+    key("mqtt.bridge.files.dir", Kind::Directory, None, "The directory with the passwords and certificates that `mqtt.bridges` may name. Keep nothing else there: anyone who may change `mqtt.bridges` can make the broker send these files to any address.").at_start(),
+    key("mqtt.bridges", Kind::Bridges, Some(""), "The bridges, which exchange messages with other MQTT brokers. Each bridge runs on one broker of the cluster. Use the same value on all brokers.").privileged(),
     key(
         "mqtt.client.id.header",
         bool(),
@@ -270,7 +270,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     )
     .at_start(),
     key("mqtt.drain.clients.per.second", int(1), Some("1000"), "How many MQTT clients a drained or stopping broker of a cluster disconnects per second. A stopping broker exceeds this rate if it would take longer than 20 seconds."),
-    key("mqtt.drain.will.grace.seconds", Kind::Int { min: 0, max: 3_600 }, Some("10"), "How long a client that a drained or stopping broker of a cluster has disconnected may take to reconnect without having its will published. 0 follows MQTT-3.1.2-8 strictly."),
+    key("mqtt.drain.will.grace.seconds", Kind::Int { min: 0, max: 3_600 }, Some("10"), "When a broker of a cluster is drained or stopped, it disconnects its MQTT clients. The will of such a client is not published if the client reconnects within this time. With 0, wills do not wait, as MQTT-3.1.2-8 requires."),
     key(
         "mqtt.listeners",
         Kind::Listeners,
@@ -282,11 +282,11 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "mqtt.mapping.rules",
         Kind::MappingRules,
         Some(""),
-        "The ordered rules that map MQTT topic names to Kafka topics; other names map to `mqtt.messages`. `highwater map` changes them. Use the same value on all brokers: the controller's applies.",
+        "The rules that choose the Kafka topic for each MQTT topic name. They are tried in order, and a name that matches no rule goes to `mqtt.messages`. `highwater map` changes them. If brokers have different values, the controller's is used.",
     )
     .privileged(),
     key("mqtt.max.inflight.messages", Kind::Int { min: 1, max: 65_535 }, None, "How many QoS 1 and 2 messages the broker sends to one client before it waits for an acknowledgement. By default, the Receive Maximum that an MQTT 5 client announces, and 128 for other clients.").at_start(),
-    key("mqtt.max.keep.alive.seconds", Kind::Int { min: 0, max: 65_535 }, Some("0"), "An MQTT 5 client that asks for a longer keep alive, or for none, is given this one as the Server Keep Alive. Earlier versions cannot be told, and keep their own. 0 is no limit."),
+    key("mqtt.max.keep.alive.seconds", Kind::Int { min: 0, max: 65_535 }, Some("0"), "The longest keep alive for MQTT 5 clients. A client that asks for a longer one, or for none, is told to use this value (Server Keep Alive). MQTT 3 has no way to tell a client, so those clients keep their own value. 0 is no limit."),
     key("mqtt.max.outbound.topic.aliases", Kind::Int { min: 0, max: 64 }, Some("64"), "How many topic aliases the broker uses for an MQTT 5 client that announces a Topic Alias Maximum. Set it to 0 if such a client cannot resolve them.").at_start(),
     key(
         "mqtt.max.packet.bytes",
@@ -295,11 +295,11 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The maximum size of a packet from an MQTT client. `max.message.bytes` does not apply to MQTT.",
     )
     .at_start(),
-    key("mqtt.max.queued.bytes", int(1 << 19), None, "An optional cap on the memory of one core for messages that wait for MQTT subscribers. By default only `memory.limit` applies.").at_start(),
-    key("mqtt.max.retained.bytes", long(0), None, "The size of the retained messages of the cluster, each of which counts as at least 1 KiB. By default an eighth of the data directory's volume, and at least 1 GiB. Beyond it, the user who holds most can only replace and clear retained messages."),
+    key("mqtt.max.queued.bytes", int(1 << 19), None, "An optional limit on the memory, for each core, of the messages that wait to be sent to MQTT subscribers. By default only `memory.limit` applies.").at_start(),
+    key("mqtt.max.retained.bytes", long(0), None, "The maximum total size of the cluster's retained messages. Each message counts as at least 1 KiB. The default is an eighth of the data directory's volume, and at least 1 GiB. At the limit, the user with the most retained bytes can only clear messages, or replace them with ones that are no larger."),
     key("mqtt.max.session.expiry.seconds", int(0), Some("0"), "A stored MQTT session ends, with its unread messages, when its client has been offline for this long, even if the client asked for more. It applies to a session from its next connection on. 0 is no limit.").at_start(),
-    key("mqtt.max.sessions", int(0), Some("2147483647"), "The number of stored MQTT sessions that this broker coordinates. Beyond it, the user who has the most cannot create one. By default only `memory.limit` limits them.").at_start(),
-    key("mqtt.max.shared.member.bytes", Kind::Int { min: 1_024, max: 64 << 20 }, Some("8388608"), "The size of the members of one shared subscription, at 1 KiB each plus its client id and user name. Every save of the group writes all members. Beyond it, a SUBSCRIBE gets 0x97.").at_start(),
+    key("mqtt.max.sessions", int(0), Some("2147483647"), "The maximum number of stored MQTT sessions that this broker coordinates. At the limit, the user with the most sessions cannot create another. By default only `memory.limit` limits them.").at_start(),
+    key("mqtt.max.shared.member.bytes", Kind::Int { min: 1_024, max: 64 << 20 }, Some("8388608"), "Limits the number of members of one shared subscription, because all of them are written each time that the group is saved. A member counts as 1 KiB plus its client id and user name, so 8 MiB allows about 8,000. At the limit, a SUBSCRIBE gets the reason code 0x97 (Quota exceeded).").at_start(),
     key("mqtt.max.subscriptions", int(0), Some("2147483647"), "The maximum number of subscriptions of one MQTT session. By default only `memory.limit` limits them.").at_start(),
     key(
         "mqtt.max.topic.bytes",
@@ -310,14 +310,14 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     .at_start(),
     key("mqtt.num.partitions", int(1), Some("1"), "The number of partitions with which MQTT creates `mqtt.messages` and the topics of mapping rules."),
     key("mqtt.presence.enable", bool(), Some("false"), "Whether each MQTT connection of this broker gets a connect and a disconnect record in `__mqtt_presence`, which subscribers read as `$presence/CLIENT_ID`. Every CONNECT then waits for an fsync. Use the same value on all brokers."),
-    key("mqtt.queue.qos0.messages", bool(), Some("false"), "Whether a stored session also gets the QoS 0 messages of the time that it was offline, except those of shared subscriptions. To keep them at most once, each write of QoS 0 messages to a stored session then waits for an fsync. Use the same value on all brokers.").at_start(),
+    key("mqtt.queue.qos0.messages", bool(), Some("false"), "Whether a client with a stored session also gets the QoS 0 messages that were published while it was offline. Shared subscriptions are excluded. Such messages must never be delivered twice, so the broker then waits for an fsync each time that it sends QoS 0 messages to a stored session. Use the same value on all brokers.").at_start(),
     key("mqtt.receive.maximum", Kind::Int { min: 1, max: 1_024 }, Some("1024"), "How many QoS 1 and 2 publishes an MQTT 5 client may send before it must wait for an acknowledgement.").at_start(),
-    key("mqtt.replay.enable", bool(), Some("true"), "Whether MQTT clients may start a replay with `$replay/FROM/FILTER`. If false, the console also shows the history of a topic name only to users to whom no ACLs apply. Use the same value on all brokers.").at_start(),
-    key("mqtt.retention.bytes", long(-1), None, "The retention budget: how many bytes the topics with `retention.budget.enable` may take together on a broker's disk. Beyond it, the oldest segments of the largest partition are deleted. By default a quarter of the data directory's volume; -1 for no limit."),
+    key("mqtt.replay.enable", bool(), Some("true"), "Whether MQTT clients may read past messages by subscribing to `$replay/FROM/FILTER`. If false, the console also hides the history of a topic name from every user to whom ACLs apply. Use the same value on all brokers.").at_start(),
+    key("mqtt.retention.bytes", long(-1), None, "The retention budget: the disk space that the topics with `retention.budget.enable` may take together on one broker. These include `mqtt.messages`. When they take more, the oldest segments of the largest partition are deleted, even if they are unread. The default is a quarter of the data directory's volume. -1 is no limit."),
     key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),
     key("mqtt.sessions.topic.replication.factor", int(1), Some("3"), "The replication factor of `__mqtt_sessions`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),
     key("mqtt.sessions.topic.segment.bytes", int(1 << 20), Some("4194304"), "The `segment.bytes` with which `__mqtt_sessions` is created.").at_start(),
-    key("mqtt.shared.by.name.groups", Kind::List, None, "The shared subscription groups that give all messages of one topic name to one member, in order. An entry that ends with `*` is a prefix of group names.").at_start(),
+    key("mqtt.shared.by.name.groups", Kind::List, None, "The shared subscription groups in which all messages of one topic name go to the same member, in order. An entry that ends with `*` matches every group name with that prefix.").at_start(),
     key(
         "mqtt.sys.interval.ms",
         int(100),
@@ -331,7 +331,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The listeners for MQTT over WebSocket; the default name is `MQTT_WS`, and `MQTT_WSS` has TLS. Port 0 picks a free port.",
     )
     .at_start(),
-    key("mqtt.will.skip.superseded", bool(), Some("false"), "Whether the retained will of a client of a failed broker is dropped if another client has set the retained message of its topic name since the failure. This deviates from the MQTT standard. Use the same value on all brokers.").at_start(),
+    key("mqtt.will.skip.superseded", bool(), Some("false"), "Whether the broker drops an outdated will after a broker has failed. If true, a retained will is not published when another client has set the retained message of the same topic name since the failure. That keeps a late `offline` from replacing a newer `online`, but deviates from the MQTT standard. Use the same value on all brokers.").at_start(),
     key("node.id", int(0), Some("1"), "The broker's id in its cluster. It must not change.")
         .aliases(&["broker.id"])
         .at_start(),
@@ -372,16 +372,16 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "peer.compression",
         Kind::Choice { supported: &["producer", "lz4", "zstd", "none"] },
         Some("producer"),
-        "How a leader compresses records for its followers, if a partition has at least 1 KiB to send. `producer`: only if most of them arrived compressed; with lz4, or with zstd if lz4 would take more than twice the producer's bytes. `none` saves CPU time where the network is free. Specific to Highwater.",
+        "How a leader compresses the records that it sends to followers. With `producer`, it compresses them only if most of them arrived compressed. It then uses lz4, or zstd if lz4 would take more than twice the bytes that the producer sent. `none` saves CPU time where network traffic is free. Less than 1 KiB of a partition is never compressed. Specific to Highwater.",
     ),
-    key("producer.eviction.min.idle.ms", long(1), Some("900000"), "How long a transactional id, or a producer's state in a partition, must be idle before it may be evicted to make room for a new one. Keep it above the clients' `delivery.timeout.ms`. Specific to Highwater.").at_start(),
+    key("producer.eviction.min.idle.ms", long(1), Some("900000"), "When its memory is full, the broker makes room for new producers by evicting transactional ids and producer state that have been idle for at least this long. Keep it above the clients' `delivery.timeout.ms`, because a retry after an eviction can be stored twice. Specific to Highwater.").at_start(),
     key(
         "producer.id.expiration.ms",
         int(1),
         Some("86400000"),
         "How long the broker keeps the state of an idempotent producer that has stopped writing.",
     ),
-    key("queued.max.request.bytes", long(-1), Some("-1"), "An optional cap on the memory for Kafka requests and MQTT packets, at which the broker stops reading from the user who holds most of it. With -1 or 0, only `memory.limit` applies.").at_start(),
+    key("queued.max.request.bytes", long(-1), Some("-1"), "An optional limit on the memory for Kafka requests and MQTT packets. At the limit, the broker stops reading from the user whose requests take the most. With -1 or 0, only `memory.limit` applies.").at_start(),
     key(
         "replica.lag.time.max.ms",
         int(10),

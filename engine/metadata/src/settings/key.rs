@@ -31,7 +31,7 @@ pub struct Key {
     /// The cluster level from which a valid value may be stored. A new key, value, bound or syntax
     /// needs a new level, because every node must be able to parse the stored settings.
     pub level_of: fn(&str) -> ClusterLevel,
-    /// With [`Support::Full`], the description in one or two sentences. Otherwise the reason for
+    /// With [`Support::Full`], the description in a few plain sentences. Otherwise the reason for
     /// the restriction, as a clause. [`Key::description`] is complete in both cases.
     pub doc: &'static str,
 }

@@ -40,35 +40,35 @@ pub static LISTENER_KEYS: &[Key] = &[
         "mqtt.allow.anonymous",
         bool(),
         Some("false"),
-        "Whether an MQTT listener with SASL accepts a client without a user name, as `ANONYMOUS`. `listener.name.NAME.` before this key sets it for one listener.",
+        "Whether an MQTT listener with SASL accepts a client without a user name, as `ANONYMOUS`. To set it for one listener, put `listener.name.NAME.` before this key.",
     )
     .at_start(),
     key(
         "mqtt.trust.username",
         bool(),
         Some("false"),
-        "Whether an MQTT listener without SASL takes the user name from the CONNECT, without any proof and instead of from a certificate. The names of super users and of users with a password are rejected. `listener.name.NAME.` before this key sets it for one listener.",
+        "Whether an MQTT listener without SASL takes the user name from the CONNECT, without any proof and instead of from a certificate. The names of super users and of users with a password are rejected. To set it for one listener, put `listener.name.NAME.` before this key.",
     )
     .at_start(),
     key(
         "mqtt.username.as.client.id",
         bool(),
         Some("false"),
-        "Whether an MQTT client's user name replaces its client id. A client without a user name is rejected. `listener.name.NAME.` before this key sets it for one listener.",
+        "Whether an MQTT client's user name replaces its client id. A client without a user name is rejected. To set it for one listener, put `listener.name.NAME.` before this key.",
     )
     .at_start(),
     key(
         TRUSTED_PROXIES,
         Kind::Networks,
         None,
-        "The load balancers whose Kafka and MQTT connections must start with a PROXY protocol header, version 1 or 2. Connections from other addresses must not have one. `listener.name.NAME.` before this key sets it for one listener.",
+        "The load balancers whose Kafka and MQTT connections must start with a PROXY protocol header, version 1 or 2. Connections from other addresses must not have one. To set it for one listener, put `listener.name.NAME.` before this key.",
     )
     .at_start(),
     key(
         "sasl.enabled.mechanisms",
         Kind::Choices { supported: MECHANISMS },
         Some("SCRAM-SHA-256,SCRAM-SHA-512,PLAIN"),
-        "The mechanisms by which clients log in on `SASL_PLAINTEXT` and `SASL_SSL` listeners. `listener.name.NAME.` before this or an `ssl.` key, with the name in lower case, overrides it for one listener.",
+        "The mechanisms by which clients log in on `SASL_PLAINTEXT` and `SASL_SSL` listeners. To set this key or an `ssl.` key for one listener, put `listener.name.NAME.` before it, with the listener's name in lower case.",
     )
     .at_start(),
     key(

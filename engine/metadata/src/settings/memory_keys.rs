@@ -12,7 +12,7 @@ const TESTING_KIND: &str = "testing.memory.kind.bytes";
 
 #[rustfmt::skip]
 pub(super) static BROKER: &[Key] = &[
-    key(LIMIT, long(LIMIT_MIN.cast_signed()), None, "The memory of the broker in bytes, without the page cache. Clients' state and buffers share half of it. By default, three quarters of the container's memory limit, or half of the machine's memory if that is less.").at_start(),
+    key(LIMIT, long(LIMIT_MIN.cast_signed()), None, "How much memory the broker may use, in bytes. The operating system's page cache does not count. Half of it is for the state and the buffers of clients. The default is three quarters of the container's memory limit, or half of the machine's memory if that is less.").at_start(),
     key(THREADS, Kind::Int { min: 1, max: 1_024 }, None, "The number of threads that serve clients. By default, one for each core within the CPU quota, and at most one for each 32 MiB of `memory.limit`.").at_start(),
     key("http.max.connections", Kind::Int { min: 16, max: 768 }, Some("256"), "The maximum number of HTTP connections, of which a quarter may have an API request in progress. A low file descriptor limit reduces it.").at_start(),
 ];

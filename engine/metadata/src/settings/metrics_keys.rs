@@ -18,7 +18,7 @@ pub(super) static METRICS_KEYS: &[Key] = &[
         "metrics.max.series",
         int(0),
         Some("20000"),
-        "The maximum number of series that one broker exports for groups, for topics and for partitions, each. `highwater_metrics_dropped_series` counts the rest.",
+        "The maximum number of series that one broker exports for groups. The same maximum applies separately to topics and to partitions. `highwater_metrics_dropped_series` counts the series that are left out.",
     ),
 ];
 

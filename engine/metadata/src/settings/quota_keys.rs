@@ -62,14 +62,14 @@ pub(super) static BROKER: &[Key] = &[
         "quota.state.min.bytes.per.second",
         long(0),
         Some("65536"),
-        "A client with a `producer_byte_rate` may write sessions, groups, offsets and transaction state at that rate, or at this one if it is higher. Specific to Highwater.",
+        "A client's `producer_byte_rate` quota also limits how fast it may write state: sessions, groups, offsets and transactions. This is the lowest rate for state, however small the quota is. Specific to Highwater.",
     )
     .at_start(),
     key(
         "quota.window.num",
         int(1),
         Some("11"),
-        "A client that was idle may use its quota of this many windows, less one, at once. The minimum is one window.",
+        "Sets the burst that a quota allows. A client that was idle may use the quota of this many windows, minus one, at once. With the defaults, that is the quota of 10 seconds. The burst is at least one window.",
     )
     .at_start(),
     key(

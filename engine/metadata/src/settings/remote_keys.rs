@@ -79,7 +79,7 @@ impl StoreKeys {
 /// Sorted by name.
 #[rustfmt::skip]
 pub(super) static TOPIC: &[Key] = &[
-    key("local.retention.bytes", long(-2), Some("-2"), "On a tiered topic, the local size of a partition above which uploaded segments are deleted from disk. Topics with a negative value share a quarter of the volume.").synonyms(&[same("log.local.retention.bytes")]),
+    key("local.retention.bytes", long(-2), Some("-2"), "When a partition of a tiered topic has more than this on the broker's disk, segments that have been uploaded are deleted from the disk. All tiered topics with a negative value share a quarter of the volume.").synonyms(&[same("log.local.retention.bytes")]),
     key("local.retention.ms", long(-2), Some("-2"), "On a tiered topic, an uploaded segment is deleted from disk when its newest record reaches this age. With a negative value, `retention.ms` applies.").synonyms(&[same("log.local.retention.ms")]),
     key("remote.log.copy.disable", bool(), Some("false"), "Stops the uploads of a tiered topic. Its tiered records stay readable until they expire."),
     key("remote.log.delete.on.disable", bool(), Some("false"), "Confirms that turning off `remote.storage.enable` deletes the records that are no longer on disk."),
@@ -97,10 +97,10 @@ pub(super) static BROKER: &[Key] = &[
     key("backup.storage.s3.endpoint", Kind::HttpUrl, None, "Like `remote.storage.s3.endpoint`, for `backup.storage.url`. Specific to Highwater.").privileged(),
     key("backup.storage.s3.region", Kind::Text, None, "Like `remote.storage.s3.region`, for `backup.storage.url`. Specific to Highwater.").privileged(),
     key("backup.storage.s3.secret.access.key", Kind::Password, None, "Like `remote.storage.s3.secret.access.key`, for `backup.storage.url`. Specific to Highwater.").privileged(),
-    key("backup.storage.url", Kind::StoreUrl, None, "A store of their own for backups, which then have copies of the tiered records: `s3://BUCKET/PREFIX` or `file:///DIRECTORY`. Specific to Highwater.").privileged(),
+    key("backup.storage.url", Kind::StoreUrl, None, "A separate object store for backups: `s3://BUCKET/PREFIX` or `file:///DIRECTORY`. Backups in it include their own copies of the tiered records. If it is not set, backups go to `remote.storage.url`. Specific to Highwater.").privileged(),
     key("backup.verify.interval.ms", long(0), Some("0"), "How often the controller downloads and checks the newest backup; 0 for no schedule. Specific to Highwater.").privileged(),
-    key("log.local.retention.bytes", long(-2), Some("-2"), "The default of `local.retention.bytes`."),
-    key("log.local.retention.ms", long(-2), Some("-2"), "The default of `local.retention.ms`."),
+    key("log.local.retention.bytes", long(-2), Some("-2"), "Default of the topic setting `local.retention.bytes`."),
+    key("log.local.retention.ms", long(-2), Some("-2"), "Default of the topic setting `local.retention.ms`."),
     key("remote.log.manager.copier.thread.pool.size", Kind::Int { min: 1, max: 64 }, Some("2"), "How many partitions a broker uploads at once for tiering, and how many for a backup. Each takes up to 16 MiB of memory.").at_start(),
     key("remote.storage.delete.delay.ms", long(100), Some("3600000"), "An object is deleted once nothing has referred to it for at least this long, so that reads in progress can finish. Specific to Highwater."),
     key("remote.storage.s3.access.key.id", Kind::Password, None, "The access key id. Without it, the credentials come from the `AWS_` environment variables, or from the role of the instance or pod. Specific to Highwater.").privileged(),

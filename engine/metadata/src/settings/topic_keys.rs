@@ -47,7 +47,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "cleanup.policy",
         Kind::CleanupPolicy,
         Some("delete"),
-        "The retention policy. `delete` removes whole segments according to `retention.ms` and `retention.bytes`. `compact` keeps the newest record of each key, and rejects records without a key. `compact,delete` does both; an empty value keeps all records.",
+        "How old records are removed. `delete` removes whole segments according to `retention.ms` and `retention.bytes`. `compact` keeps the newest record of each key, and rejects records without a key. `compact,delete` does both. An empty value keeps all records.",
     )
     .synonyms(&[same("log.cleanup.policy")]),
     key(
@@ -61,28 +61,28 @@ pub static TOPIC_KEYS: &[Key] = &[
         "compression.type",
         COMPRESSION,
         Some("producer"),
-        "The codec in which consumers receive batches; for the disk, see `segment.compression`. `producer` keeps each batch's codec. The broker compresses a batch at most once; a lagging consumer gets batches below 4 KiB uncompressed. Clients below Fetch version 10 get uncompressed batches instead of zstd.",
+        "The codec in which consumers receive batches. With `producer`, a batch keeps the codec that its producer chose. A consumer can still get a batch uncompressed: for example, if it lags and the batch is below 4 KiB, or if the codec is zstd and it uses a Fetch version below 10. For compression on disk, see `segment.compression`.",
     )
     .synonyms(&[same("compression.type")]),
     key(
         "compression.zstd.level",
         ZSTD_LEVEL,
         Some("3"),
-        "The compression level with `compression.type=zstd`. A level above 9 takes effect only up to the broker's level, because it needs much memory and CPU time.",
+        "The compression level with `compression.type=zstd`. High levels need much memory and CPU time, so a topic can exceed level 9 only as far as the broker setting of the same name does.",
     )
     .synonyms(&[same("compression.zstd.level")]),
     key(
         "delete.retention.ms",
         long(0),
         Some("86400000"),
-        "How long a tombstone or transaction marker stays in a compacted topic after it was first cleaned. It also stays until every replica has cleaned past it. A consumer that reads from the start must finish within this time.",
+        "How long a compacted topic keeps a tombstone or a transaction marker after compaction first reached it. It is kept longer if some replica has not compacted that far. A consumer that reads from the start must reach the end within this time, or it can miss a deletion.",
     )
     .synonyms(&[same("log.cleaner.delete.retention.ms")]),
     key(
         "durability",
         DURABILITY,
         Some("fsync"),
-        "What an acknowledgement guarantees. `fsync`: the records are on disk. `replicated`: the records are in the page cache of the in-sync replicas and are fsynced within `log.flush.interval.ms`. Consumers see a record once the same guarantee holds. Specific to Highwater.",
+        "What an acknowledgement guarantees. With `fsync`, every in-sync replica has the record on disk. With `replicated`, every in-sync replica has it in the page cache, as in Kafka, and fsyncs it within `log.flush.interval.ms`. Consumers see a record only once the same guarantee holds. Specific to Highwater.",
     ),
     key(
         "file.delete.delay.ms",
@@ -116,7 +116,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "inflated.batch.bytes.max",
         int(1024),
         Some("67108864"),
-        "The maximum size of a batch after decompression. In the log it may take twice as much, up to 120 MiB. A larger batch is rejected with MESSAGE_TOO_LARGE. A topic can only lower the broker's value. Specific to Highwater.",
+        "The maximum size of a batch after decompression. A larger batch is rejected with MESSAGE_TOO_LARGE. So is a batch that would take more than twice this size, or more than 120 MiB, in the log's own format. A topic can lower the broker's value, but not raise it. Specific to Highwater.",
     )
     .synonyms(&[same("inflated.batch.bytes.max")]),
     key(
@@ -172,20 +172,20 @@ pub static TOPIC_KEYS: &[Key] = &[
         "min.insync.replicas",
         int(1),
         Some("1"),
-        "The minimum ISR size for a Produce request with `acks=all`; below it, the request fails with NOT_ENOUGH_REPLICAS. A topic with fewer replicas requires all of them.",
+        "How many replicas must be in sync for a write with `acks=all` to succeed. With fewer, the write fails with NOT_ENOUGH_REPLICAS. If the topic has fewer replicas than this, all of them must be in sync.",
     )
     .synonyms(&[same("min.insync.replicas")]),
     key(
         "retention.budget.enable",
         super::key::bool(),
         Some("false"),
-        "Whether the topic shares the retention budget, `mqtt.retention.bytes`. `mqtt.messages` and the topics that MQTT creates start with `true`. It has no effect if `retention.bytes` or `log.retention.bytes` is set, even to -1. Enabling it requires ALTER_CONFIGS on the cluster. Specific to Highwater.",
+        "Whether the topic counts towards the retention budget, `mqtt.retention.bytes`, and loses its oldest records when that is exceeded. It is `true` for `mqtt.messages` and the other topics that MQTT creates. It has no effect if `retention.bytes` or `log.retention.bytes` is set, even to -1. Enabling it requires ALTER_CONFIGS on the cluster. Specific to Highwater.",
     ),
     key(
         "retention.bytes",
         long(-1),
         Some("-1"),
-        "The size of a partition, in the bytes that its producers sent, above which the oldest segments are deleted; -1 for no limit.",
+        "When a partition grows beyond this size, its oldest segments are deleted. Batches count with the size in which their producers sent them. -1 is no limit.",
     )
     .synonyms(&[same("log.retention.bytes")]),
     key(
@@ -199,7 +199,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "segment.bytes",
         int(1 << 20),
         Some("1073741824"),
-        "The size at which the log rolls to a new segment. Retention deletes whole segments. A segment that will be packed (`segment.compression`) rolls earlier: at an eighth of the size of the partition, but at least 8 MiB.",
+        "The size at which the log starts a new segment file. Retention deletes only whole segments. If `segment.compression` will compress the segment, the log starts the next one earlier: when the segment has an eighth of the partition's size, and at least 8 MiB.",
     )
     .aliases(&["max_segment_size"])
     .synonyms(&[same("log.segment.bytes")]),
@@ -207,7 +207,7 @@ pub static TOPIC_KEYS: &[Key] = &[
         "segment.compression",
         SEGMENT_COMPRESSION,
         Some("producer"),
-        "Which sealed segments are packed, that is, compressed on disk. `producer`: those in which over a quarter of the bytes arrived in compressed batches, or all if `compression.type` names a codec. `zstd`: all, with zstd, in the form that is smallest and slowest to fetch. `none`: no further ones. The active segment is never compressed. Specific to Highwater.",
+        "Which segments are compressed on disk (packed) once they are no longer written to. `producer` packs a segment if over a quarter of its bytes arrived compressed, or if `compression.type` names a codec. `zstd` packs every segment, which takes the least space but is the slowest to fetch. `none` packs no further segments. Specific to Highwater.",
     )
     .synonyms(&[same("log.segment.compression")]),
     key(
@@ -221,14 +221,14 @@ pub static TOPIC_KEYS: &[Key] = &[
         "segment.ms",
         long(1),
         Some("604800000"),
-        "The time after which the log rolls to a new segment even if the active one is not full or receives no writes. In a partition with more than 100 segments, a segment below 1 MiB stays active for at least one second per further segment.",
+        "The time after which the log starts a new segment, even if the current one is not full or receives no writes. A partition with more than 100 segments keeps a segment below 1 MiB open for at least one second for each segment beyond 100. With 160 segments, that is a minute.",
     )
     .synonyms(ROLL_SYNONYMS),
     key(
         "unclean.leader.election.enable",
         super::key::bool(),
         Some("false"),
-        "Whether a replica that may lack acknowledged records can be elected when no replica in the ISR or ELR is available. The partition recovers sooner, but those records are lost.",
+        "Whether a replica that may lack acknowledged records can become the leader when no replica that has all of them (the ISR and ELR) is available. The partition recovers sooner, but those records are lost.",
     )
     .synonyms(&[same("unclean.leader.election.enable")]),
 ];
