@@ -87,6 +87,8 @@ pub struct Setting {
     pub value: Option<String>,
     /// `topic`, `broker` or `default`.
     pub source: &'static str,
+    /// What the setting does, as DescribeConfigs reports it. Code is in backticks.
+    pub description: String,
 }
 
 /// One partition. Its offsets are `None` unless the leader has reported them.
@@ -321,6 +323,7 @@ fn settings(request: &Request<'_>, topic: &Topic) -> Vec<Setting> {
     let settings = described.map(|it| Setting {
         name: it.name,
         value: it.value,
+        description: it.doc.into_owned(),
         source: match it.source {
             Source::DynamicTopic => "topic",
             Source::DynamicGroup => "group",
