@@ -59,8 +59,9 @@ mod sorted_map;
 mod store;
 
 pub use admin::{
-    HistoryMessage, MessageView, MessageViewer, MqttTotals, PublishTotals, RetainedMessage,
-    SessionList, SessionView, SingleMessage, SubscriptionView,
+    Coverage, HistoryMessage, LatestMessage, MessageView, MessageViewer, MqttTotals, PublishTotals,
+    PublishedChild, PublishedLevel, PublishedNames, RetainedMessage, SessionList, SessionView,
+    SingleMessage, SubscriptionView,
 };
 pub use context::bridges::BridgeStatus;
 pub use context::dialer::{BridgeDialer, Dialed};

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_broker::audit::{Change, Outcome};
+use highwater_frontend_mqtt::PublishedNames;
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
 use highwater_runtime::task::Semaphore;
 use highwater_types::Offset;
@@ -34,7 +35,9 @@ use serde::Serialize;
 
 pub use highwater_broker::access::BrowseError;
 pub use highwater_frontend_kafka::SingleRecord;
-pub use highwater_frontend_mqtt::{SessionList, SessionView, SingleMessage, SubscriptionView};
+pub use highwater_frontend_mqtt::{
+    Coverage, SessionList, SessionView, SingleMessage, SubscriptionView,
+};
 pub use history::{HistoryEntry, HistoryView};
 pub use mqtt::{ChildView, SubscriberView, TreeView};
 pub use record_view::{BytesView, HeaderView, KafkaView, MqttView, PropertyView, RecordView};
@@ -127,6 +130,7 @@ pub struct Browser {
     server: Server,
     router: Rc<Router>,
     scans: Semaphore,
+    published: PublishedNames,
     /// Spreads the records without a key over the partitions.
     keyless_count: Cell<usize>,
 }
@@ -138,6 +142,7 @@ impl Server {
             server: self.clone(),
             router: Router::new(self.broker.clone()),
             scans: Semaphore::new(SCANS_MAX),
+            published: PublishedNames::default(),
             keyless_count: Cell::new(0),
         }
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use highwater_broker::access::await_quota;
-use highwater_frontend_mqtt::RetainedMessage;
 use highwater_frontend_mqtt::peer::{TreeChild, TreeLevel, TreeSubscriber};
+use highwater_frontend_mqtt::{Coverage, PublishedLevel, RetainedMessage};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
 use highwater_metadata::quotas::QuotaKey;
 use highwater_runtime::task::timeout;
@@ -21,7 +21,7 @@ use super::{
 
 const CLUSTER: (ResourceType, &str) = (ResourceType::Cluster, CLUSTER_NAME);
 
-/// One level of the tree of retained messages and subscriptions.
+/// One level of the tree of topic names and subscriptions.
 #[derive(Debug, Serialize)]
 pub struct TreeView {
     /// The parent of the level; `None` for the root.
@@ -38,6 +38,8 @@ pub struct TreeView {
     pub next: Option<String>,
     /// Whether every broker responded, and no limit on its work was reached.
     pub is_complete: bool,
+    /// Which of the names that have a stored message are included.
+    pub coverage: Coverage,
 }
 
 /// One subscription of a [`TreeView`].
@@ -64,10 +66,16 @@ pub struct ChildView {
     pub retained: u64,
     /// The subscriptions at and below the child.
     pub subscriptions: u64,
-    /// Whether one of them is below the child.
+    /// The topic names at and below the child that have a stored message, retained or not.
+    pub published: u64,
+    /// The latest timestamp of those messages, in ms since the Unix epoch.
+    pub last_published_ms: Option<i64>,
+    /// Whether a message or a subscription is below the child.
     pub has_children: bool,
     /// The start of the child's own retained message.
     pub preview: Option<BytesView>,
+    /// The start of the child's own latest message, retained or not.
+    pub latest: Option<BytesView>,
 }
 
 impl Browser {
@@ -152,10 +160,12 @@ impl Browser {
         let _permit = self.scans.acquire_for(who.owner()).await;
         let rights = (who, self.allows(who, Operation::Describe, CLUSTER));
         // One more child tells whether there is a next page.
-        let level = (self.server.mqtt).tree(&self.router, rights, (path.clone(), after), limit + 1);
-        let (mut level, mut buffer) = (level.await, BytesMut::new());
+        let sources = (&*self.router, &self.published);
+        let level = (self.server.mqtt).tree(sources, rights, (path.clone(), after), limit + 1);
+        let (mut level, published) = level.await;
+        let mut buffer = BytesMut::new();
         let frame = level.message.take();
-        let mut view = TreeView::new(path, level, limit as usize);
+        let mut view = TreeView::new(path, level, &published, limit as usize);
         if let Some(it) = (frame.as_ref()).and_then(|it| RetainedMessage::decode(it, &mut buffer)) {
             let (topic, kafka) = self.source_of(who, &it).await.unzip();
             view.set_message(&it, topic, kafka.flatten());
@@ -216,16 +226,32 @@ fn kafka_view(
 }
 
 impl TreeView {
-    fn new(path: Option<String>, mut level: TreeLevel, limit: usize) -> Self {
+    fn new(
+        path: Option<String>,
+        mut level: TreeLevel,
+        published: &PublishedLevel,
+        limit: usize,
+    ) -> Self {
         let next = (level.children.len() > limit).then(|| level.children[limit - 1].0.clone());
         level.children.truncate(limit);
-        let child = |(level, child): (String, TreeChild)| ChildView {
-            path: (path.as_ref()).map_or_else(|| level.clone(), |it| format!("{it}/{level}")),
-            level,
-            retained: child.retained_count,
-            subscriptions: child.subscription_count,
-            has_children: child.has_children,
-            preview: (child.preview).map(|(len, start)| BytesView::of_prefix(&start, len as usize)),
+        let child = |(level, child): (String, TreeChild)| {
+            let found = published.children.get(&level);
+            let latest = found.and_then(|found| found.message.as_ref());
+            ChildView {
+                path: (path.as_ref()).map_or_else(|| level.clone(), |it| format!("{it}/{level}")),
+                level,
+                retained: child.retained_count,
+                subscriptions: child.subscription_count,
+                published: found.map_or(0, |found| found.name_count),
+                last_published_ms: found
+                    .and_then(|found| found.timestamp)
+                    .filter(|ms| *ms != -1),
+                has_children: child.has_children,
+                preview: (child.preview)
+                    .map(|(len, start)| BytesView::of_prefix(&start, len as usize)),
+                latest: latest
+                    .map(|latest| BytesView::of_prefix(&latest.preview, latest.payload_len)),
+            }
         };
         let subscriber = |it: TreeSubscriber| SubscriberView {
             client_id: it.client_id,
@@ -241,6 +267,7 @@ impl TreeView {
             subscribers: level.subscribers.into_iter().map(subscriber).collect(),
             next,
             is_complete: !level.is_partial,
+            coverage: published.coverage,
         }
     }
 
@@ -268,7 +295,10 @@ impl TreeView {
 
     /// The size of the payloads in the response, in bytes.
     fn payload_len(&self) -> usize {
-        let previews = self.children.iter().flat_map(|it| &it.preview);
+        let previews = self
+            .children
+            .iter()
+            .flat_map(|child| child.preview.iter().chain(&child.latest));
         let payloads = previews.chain(self.message.iter().flat_map(|it| &it.value));
         let shown = payloads.flat_map(|it| it.text.as_ref().or(it.base64.as_ref()));
         shown.map(String::len).sum()

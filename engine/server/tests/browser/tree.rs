@@ -1,10 +1,10 @@
-//! The tree of retained messages and subscriptions.
+//! The tree of topic names and subscriptions.
 
 use highwater_metadata::acl::CLUSTER_NAME;
 use highwater_metadata::acl::Operation::{Describe, Read};
 use highwater_metadata::acl::Permission::{Allow, Deny};
 use highwater_protocol_kafka::batch::WireHeader;
-use highwater_server::browser::TreeView;
+use highwater_server::browser::{Coverage, TreeView};
 
 use super::*;
 
@@ -183,5 +183,111 @@ fn many_retained_messages_are_counted_and_paged_without_the_expired_ones() {
         );
         assert_eq!(page.next.as_deref(), Some("4000"));
         assert_eq!(children(world, &world.admin, None).await, ["site 2500 0>"]);
+    });
+}
+
+/// The children of `path` as `PATH PUBLISHED`, with their latest message if they have one.
+async fn published(world: &World, who: &Identity, path: Option<&str>) -> Vec<String> {
+    let children = level(world, who, path).await.children.into_iter();
+    let lines = children.map(|child| match child.latest {
+        Some(_) => format!("{} {} {}", child.path, child.published, text(&child.latest)),
+        None => format!("{} {}", child.path, child.published),
+    });
+    lines.collect()
+}
+
+#[test]
+fn a_name_without_a_retained_message_is_shown_with_its_latest_message() {
+    on_both(async |world| {
+        let admin = &world.admin;
+        for name in ["site/a", "site/b/c", "other"] {
+            world.publish(name, false).await;
+        }
+        assert_eq!(
+            published(world, admin, None).await,
+            ["other 1 other", "site 2"]
+        );
+        let newer = SingleMessage {
+            payload: Bytes::from_static(b"newer"),
+            ..message("site/a")
+        };
+        assert!(world.browser.publish(admin, newer).await.is_ok());
+        assert_eq!(
+            published(world, admin, Some("site")).await,
+            ["site/a 1 newer", "site/b 1"]
+        );
+        assert_eq!(
+            children(world, admin, Some("site")).await,
+            ["site/a 0 0", "site/b 0 0>"]
+        );
+        assert_eq!(level(world, admin, None).await.coverage, Coverage::All);
+    });
+}
+
+#[test]
+fn a_user_sees_only_the_published_names_that_it_may_receive() {
+    on_both(async |world| {
+        let alice = &world.alice;
+        for name in ["site/a", "site/secret/x", "closed/a"] {
+            world.publish(name, false).await;
+        }
+        assert_eq!(
+            published(world, &world.admin, None).await,
+            ["closed 1", "site 2"]
+        );
+        assert!(published(world, alice, None).await.is_empty());
+        world.acl(Allow, Read, "site/#").await;
+        world.acl(Deny, Read, "site/secret/#").await;
+        assert_eq!(published(world, alice, None).await, ["site 1"]);
+        assert_eq!(
+            published(world, alice, Some("site")).await,
+            ["site/a 1 site/a"]
+        );
+        world.acl(Deny, Read, "topic:site").await;
+        assert!(published(world, alice, None).await.is_empty());
+    });
+}
+
+#[test]
+fn a_name_leaves_the_tree_after_a_tombstone_or_with_its_kafka_topic() {
+    on(1, async |world| {
+        let admin = &world.admin;
+        world.create("site", (1, 1), &[]).await;
+        for name in ["site/a", "site/b"] {
+            world.publish(name, false).await;
+        }
+        assert_eq!(published(world, admin, None).await, ["site 2"]);
+        let tombstone = WireRecord::new(1, bytes("site/a"), None);
+        world.produce("site", 0, vec![tombstone]).await;
+        assert_eq!(published(world, admin, None).await, ["site 1"]);
+        world.create("site", (1, 1), &[]).await;
+        assert!(published(world, admin, None).await.is_empty());
+    });
+}
+
+#[test]
+fn later_queries_find_a_name_behind_more_records_than_one_query_reads() {
+    on(1, async |world| {
+        let admin = &world.admin;
+        world.create("site", (1, 1), &[]).await;
+        world.publish("site/quiet", false).await;
+        let large = record(1, "site/busy", &"x".repeat(40_000));
+        for _ in 0..300 {
+            world.produce("site", 0, vec![large.clone()]).await;
+        }
+        let first = level(world, admin, None).await;
+        assert_eq!(
+            (first.children[0].published, first.coverage),
+            (1, Coverage::Searching)
+        );
+        for _ in 0..4 {
+            world.pass(1_000).await;
+            level(world, admin, None).await;
+        }
+        let last = level(world, admin, None).await;
+        assert_eq!(
+            (last.children[0].published, last.coverage),
+            (2, Coverage::All)
+        );
     });
 }

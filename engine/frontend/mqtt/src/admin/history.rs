@@ -52,6 +52,11 @@ pub struct HistoryMessage {
 }
 
 impl MqttFrontend {
+    /// Whether `who` may see past messages that are not retained.
+    pub(super) fn may_read_history(&self, who: &Identity) -> bool {
+        self.ctx.settings.allows_replays || who.is_exempt
+    }
+
     /// Returns the newest `limit` messages of the topic `name` that `who` may receive, newest first,
     /// and whether all partitions were searched.
     ///
@@ -70,7 +75,7 @@ impl MqttFrontend {
                 let why = "Only a topic name has a history. Enter one that has no wildcards and is not under $SYS.";
                 return Err(BrowseError::Invalid(why.to_owned()));
             }
-            if !self.ctx.settings.allows_replays && !who.is_exempt {
+            if !self.may_read_history(who) {
                 let why =
                     "Only a super user may read the history, because mqtt.replay.enable is false.";
                 return Err(BrowseError::Denied(why.to_owned()));

@@ -90,10 +90,28 @@ impl<'q> LevelBuilder<'q> {
         name: &'n str,
         is_visible: impl FnOnce() -> bool,
     ) -> Option<Place<'n>> {
+        self.add_name(name, 1, is_visible)
+    }
+
+    /// Like [`LevelBuilder::add_retained`], for a name to which any message was published.
+    pub(super) fn add_published<'n>(
+        &mut self,
+        name: &'n str,
+        is_visible: impl FnOnce() -> bool,
+    ) -> Option<Place<'n>> {
+        self.add_name(name, 0, is_visible)
+    }
+
+    fn add_name<'n>(
+        &mut self,
+        name: &'n str,
+        retained_count: u64,
+        is_visible: impl FnOnce() -> bool,
+    ) -> Option<Place<'n>> {
         let place = self.place(name).filter(|_| is_visible())?;
         if let Place::Child(level) | Place::Below(level) = place {
             let more = TreeChild {
-                retained_count: 1,
+                retained_count,
                 has_children: matches!(place, Place::Below(_)),
                 ..TreeChild::default()
             };

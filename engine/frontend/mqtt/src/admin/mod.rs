@@ -6,7 +6,7 @@
 //!                                                         +--> its session coordinators
 //!                                                         '--> the retained index, if it has it
 //! ```
-//! Every query reads the state that the front end keeps anyway. It adds no background work.
+//! Every query reads the state that the front end keeps anyway, or the log. It adds no background work.
 
 mod cores;
 mod history;
@@ -14,6 +14,7 @@ mod level;
 mod message;
 mod metrics;
 mod publish;
+mod published;
 mod retained_tree;
 mod sessions;
 mod stored_sessions;
@@ -37,6 +38,7 @@ pub(crate) use level::{LevelBuilder, Place};
 pub use message::{MessageView, MessageViewer, RetainedMessage};
 pub use metrics::{MqttTotals, PublishTotals};
 pub use publish::SingleMessage;
+pub use published::{Coverage, LatestMessage, PublishedChild, PublishedLevel, PublishedNames};
 pub use sessions::{SessionList, SessionView, SubscriptionView};
 
 /// How long a broker may take to respond.

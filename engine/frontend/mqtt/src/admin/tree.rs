@@ -1,14 +1,17 @@
-//! One level of the tree of retained messages and subscriptions, over all brokers.
+//! One level of the tree of topic names and subscriptions, over all brokers.
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use highwater_broker::access::{BROWSER_CLIENT_ID, Router};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::state::RETAINED_TOPIC;
 use highwater_runtime::task::{LocalBoxFuture, timeout};
 use highwater_types::{SessionInfo, TopicId};
 
-use super::{LevelBuilder, RESPONSE_TIMEOUT, Scanned, session_brokers};
+use super::{
+    LevelBuilder, PublishedLevel, PublishedNames, RESPONSE_TIMEOUT, Scanned, session_brokers,
+};
 use crate::context::authorization::AclSnapshot;
 use crate::frontend::MqttFrontend;
 use crate::mapping::routes::Routes;
@@ -18,15 +21,15 @@ use crate::store::format::decode_subscriptions;
 
 impl MqttFrontend {
     /// Returns the first `limit` children of `path` after the level `after`; without `path`, of the
-    /// root. Counts the retained messages that `who` may receive, and all subscriptions if
-    /// `has_subscriptions`.
+    /// root. Counts the retained messages and the published names that `who` may receive, and all
+    /// subscriptions if `has_subscriptions`.
     pub fn tree<'a>(
         &'a self,
-        router: &'a Router,
+        (router, published): (&'a Router, &'a PublishedNames),
         (who, has_subscriptions): (&'a Identity, bool),
         (path, after): (Option<String>, Option<String>),
         limit: u32,
-    ) -> LocalBoxFuture<'a, TreeLevel> {
+    ) -> LocalBoxFuture<'a, (TreeLevel, PublishedLevel)> {
         Box::pin(async move {
             let query = TreeQuery {
                 path,
@@ -56,14 +59,39 @@ impl MqttFrontend {
                     calls.push((broker, query));
                 }
             }
-            for reply in router.call_each(calls, RESPONSE_TIMEOUT, false).await {
+            let published = self.may_read_history(who).then_some(published);
+            let refresh = async {
+                if let Some(published) = published {
+                    published.refresh(router).await;
+                }
+            };
+            let replies = router.call_each(calls, RESPONSE_TIMEOUT, false);
+            for reply in join(replies, refresh).await.0 {
                 match reply {
                     Some(Ok(part)) => level.merge(part),
                     _ => level.is_partial = true,
                 }
             }
-            level.finish()
+            let Some(published) = published else {
+                return (level.finish(), PublishedLevel::default());
+            };
+            let may_receive = self.may_receive(who);
+            let (path, now_ms) = (query.path.as_deref(), self.ctx.broker.runtime().wall_ms());
+            let published = (published.browse(path, &may_receive, now_ms, &mut level)).await;
+            (level.finish(), published)
         })
+    }
+
+    /// Decides whether `who` may receive a message, given its name and the Kafka topic that held it.
+    /// As for a delivery, both that topic and the one that the name maps to now must allow it.
+    fn may_receive<'a>(&self, who: &'a Identity) -> impl Fn(&str, TopicId) -> bool + use<'a> {
+        let (acls, routes) = (AclSnapshot::new(&self.ctx), Routes::new(&self.ctx.broker));
+        move |name: &str, source: TopicId| {
+            let allows = |topic| acls.deliver((who, BROWSER_CLIENT_ID), name, topic);
+            !routes.is_exposed(name)
+                && (who.is_exempt
+                    || allows(source).is_allowed() && allows(TopicId::NONE).is_allowed())
+        }
     }
 
     /// This broker's part of a level.
@@ -81,15 +109,7 @@ impl MqttFrontend {
             let mut who = self.ctx.security.identity(&query.user, query.host);
             // While the brokers' settings differ, the stricter ones apply.
             who.is_exempt &= query.is_exempt;
-            let (acls, routes) = (AclSnapshot::new(&self.ctx), Routes::new(&self.ctx.broker));
-            // As for a delivery, both the topic that held the message and the one that its name
-            // maps to now must allow it.
-            let may_receive = |name: &str, source: TopicId| {
-                let allows = |topic| acls.deliver((&who, BROWSER_CLIENT_ID), name, topic);
-                !routes.is_exposed(name)
-                    && (who.is_exempt
-                        || allows(source).is_allowed() && allows(TopicId::NONE).is_allowed())
-            };
+            let may_receive = self.may_receive(&who);
             let browsed = self
                 .retained
                 .browse(&query, &may_receive, &mut level, deadline);
