@@ -16,7 +16,7 @@ use highwater_log::Log;
 use highwater_metadata::PartitionState;
 use highwater_replication::{IsrState, LeaderState};
 use highwater_runtime::{Runtime, error};
-use highwater_types::{BrokerId, LeaderEpoch, Offset, ProducerId, Tier, plant};
+use highwater_types::{BrokerId, LeaderEpoch, ProducerId, Tier, plant};
 
 use crate::replica_state::ReplicaState;
 use crate::{AckError, Partition};
@@ -238,7 +238,7 @@ impl ReplicaState {
         };
         let now = self.runtime.mono();
         let epoch_start = end;
-        plant!("isr-expands-too-early" => let epoch_start = Offset::ZERO);
+        plant!("isr-expands-too-early" => let epoch_start = highwater_types::Offset::ZERO);
         let leader_state = LeaderState::new(
             self.me,
             self.incarnation,
