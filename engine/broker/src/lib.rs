@@ -91,6 +91,7 @@ pub use clients::connections::{
 pub use clients::quotas::{
     ClientQuotas, QuotaClient, Rate, StateQuota, Throttle, TokenBucket, WritePriority,
 };
+pub use control::controller::leader_transfer::TransferParticipant;
 pub use control::controller::quorum_change::{
     QuorumChangeError, change_quorum, demote_second_voter,
 };

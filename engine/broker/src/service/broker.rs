@@ -1,7 +1,7 @@
 //! The broker: its services, and the methods through which front ends use them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use highwater_metadata::settings::BrokerSettings;
@@ -34,6 +34,7 @@ use crate::base::usage::Usage;
 use crate::clients::accepted::Accepted;
 use crate::clients::connections::{ClientConnection, Connections};
 use crate::control::controller::Controller;
+use crate::control::controller::leader_transfer::TransferParticipant;
 use crate::control::controller_client::{ControllerCallError, ControllerClient};
 use crate::control::membership::registration::Membership;
 use crate::control::publisher::MetadataPublisher;
@@ -139,6 +140,11 @@ impl Broker {
     /// The cluster's metadata, as far as this broker has applied it.
     pub fn metadata(&self) -> &Metadata {
         &self.ctx.metadata
+    }
+
+    /// Makes each planned change of a leader on this broker wait for `participant`. Call it once.
+    pub fn set_transfer_participant(&self, participant: Weak<dyn TransferParticipant>) {
+        self.controller.transfers.set_participant(participant);
     }
 
     /// The cluster level at which this broker may write, send and advertise. It is committed, and

@@ -1,36 +1,53 @@
 //! Planned changes of partition leaders: shutdowns, drains, elections and reassignments.
 //!
 //! The controller deposes a healthy leader only after that leader has stopped accepting acks=1
-//! batches and the ISR has the earlier ones. Nothing is stored: after a timeout or a crash, the change
-//! is an ordinary failover, which may lose acks=1 records.
+//! batches, the ISR has the earlier ones, and its push links have stored their progress. The transfer
+//! itself is not stored: after a timeout or a crash, the change is an ordinary failover, which may lose
+//! acks=1 records.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use highwater_metadata::{CATCH_UP_TIMEOUT, LeaderPreparer, LeaderTransfers};
 use highwater_protocol_peer::{Handlers, PrepareTransfer};
 use highwater_runtime::task::{LocalBoxFuture, join_all, timeout};
 use highwater_runtime::{Backoff, warn};
-use highwater_types::{BrokerId, plant};
+use highwater_types::{BrokerId, LeaderEpoch, TopicIdPartition, plant};
 
 use crate::base::context::BrokerContext;
+
+/// A service outside the core that has state to store before this broker gives up a partition.
+pub trait TransferParticipant: Send + Sync + 'static {
+    /// Announces that other brokers will lead `partitions` in the given epochs. Returns whether the
+    /// service is ready; if not, it is called again. It may be called on any core, and must not block.
+    fn prepare_transfer(&self, partitions: &[(TopicIdPartition, LeaderEpoch)]) -> bool;
+}
 
 /// Both sides of [`PrepareTransfer`].
 pub(crate) struct TransferPreparer {
     ctx: Arc<BrokerContext>,
+    participant: OnceLock<Weak<dyn TransferParticipant>>,
 }
 
 impl TransferPreparer {
     pub(crate) fn new(ctx: &Arc<BrokerContext>) -> Arc<Self> {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
+            participant: OnceLock::new(),
         })
+    }
+
+    pub(crate) fn set_participant(&self, participant: Weak<dyn TransferParticipant>) {
+        let result = self.participant.set(participant);
+        assert!(result.is_ok(), "the transfer participant is set twice");
     }
 
     pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
         handlers.add(self, async |this, _, PrepareTransfer(partitions)| {
             let catalog = this.ctx.catalog();
-            let mut is_ready = true;
+            let participant = this.participant.get().and_then(Weak::upgrade);
+            let mut is_ready =
+                participant.is_none_or(|participant| participant.prepare_transfer(&partitions));
             for (key, next) in partitions {
                 if let Some(partition) = catalog.with_key(key) {
                     is_ready &= partition.prepare_transfer(next, this.ctx.session_timeout());
@@ -82,7 +99,8 @@ impl TransferPreparer {
             warn!(
                 runtime,
                 "moving leaderships from brokers {leaders:?} without waiting longer for their \
-                 followers: the latest acks=1 records may be lost"
+                 followers and links: the latest acks=1 records may be lost, and push links may repeat \
+                 records"
             );
         }
         is_ready

@@ -21,7 +21,7 @@
 
 mod fencing;
 mod heartbeats;
-mod leader_transfer;
+pub(crate) mod leader_transfer;
 mod placement;
 pub(crate) mod quorum_change;
 pub(crate) mod requests;
@@ -70,7 +70,7 @@ pub(crate) struct Controller {
     ctx: Arc<BrokerContext>,
     publisher: Arc<MetadataPublisher>,
     leadership: Arc<Leadership>,
-    pub(super) transfers: Arc<TransferPreparer>,
+    pub(crate) transfers: Arc<TransferPreparer>,
     sessions: Lock<Sessions>,
     /// The tasks that wait for the next heartbeat. Locked after `sessions`.
     propagation_waiters: Lock<Vec<oneshot::Sender<()>>>,
