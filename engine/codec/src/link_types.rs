@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use highwater_types::{
-    LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkProgress, LinkSasl,
-    LinkTls, NamePatterns, Offset, PullProgress, PullStop, PushProgress, Secret, SourceEpoch,
-    StoredProgress,
+    BatchDigest, LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkProgress,
+    LinkSasl, LinkTls, NamePatterns, Offset, ProducerBatches, ProducerIdAndEpoch, PullProgress,
+    PullStop, PushProgress, Secret, SourceEpoch, StoredProgress,
 };
 
 use crate::{converted, fields, tagged};
@@ -74,9 +74,23 @@ fields!(PushProgress {
     position: Offset,
     last_epoch: Option<LeaderEpoch>,
     acknowledged: BTreeMap<u32, Offset>,
+    unacknowledged: BTreeMap<u32, ProducerBatches>,
     remote_partition_count: u32,
     missed_count: u64,
     skipped_count: u64,
+});
+
+fields!(ProducerBatches {
+    remote_cluster_id: String,
+    producer: ProducerIdAndEpoch,
+    sequence: i32,
+    batches: Vec<BatchDigest>,
+});
+
+fields!(BatchDigest {
+    end: Offset,
+    record_count: u32,
+    crc: u32,
 });
 
 fields!(PullProgress {

@@ -59,7 +59,8 @@ pub use link::{
     Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkSasl, LinkTls, NamePatterns,
 };
 pub use link_progress::{
-    LinkProgress, PullProgress, PullStop, PushProgress, SourceEpoch, StoredProgress,
+    BatchDigest, LinkProgress, ProducerBatches, PullProgress, PullStop, PushProgress, SourceEpoch,
+    StoredProgress,
 };
 pub use log_end::LogEndReport;
 pub use memory_budget::{Growth, MemoryBudget, MemoryUse, StateLimits};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{LeaderEpoch, Offset};
+use crate::{LeaderEpoch, Offset, ProducerIdAndEpoch};
 
 /// The progress of one partition, with the version that orders the writes of its leaders.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,17 +29,44 @@ pub enum LinkProgress {
 pub struct PushProgress {
     /// Every record below it was acknowledged by the other cluster, or is counted here.
     pub position: Offset,
-    /// The leader epoch of the last acknowledged record, to detect that this log has lost it.
+    /// The leader epoch of the last record that this refers to, to detect that this log has lost it.
     pub last_epoch: Option<LeaderEpoch>,
     /// By remote partition: the local offset, above `position`, below which all records for that
     /// partition were acknowledged.
     pub acknowledged: BTreeMap<u32, Offset>,
-    /// The remote partition count to which `acknowledged` refers.
+    /// By remote partition: the batches with the next records, which that partition may have appended.
+    pub unacknowledged: BTreeMap<u32, ProducerBatches>,
+    /// The remote partition count to which `acknowledged` and `unacknowledged` refer.
     pub remote_partition_count: u32,
     /// The offsets that were deleted here before they were sent.
     pub missed_count: u64,
     /// The rejected records that the operator has skipped.
     pub skipped_count: u64,
+}
+
+/// The last batches of an idempotent producer for one remote partition. It sends no later ones there,
+/// so the other cluster detects these as duplicates when the next leader resends them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProducerBatches {
+    /// The cluster that has assigned `producer`.
+    pub remote_cluster_id: String,
+    /// The producer.
+    pub producer: ProducerIdAndEpoch,
+    /// The sequence number of the first record. The other records have the following ones.
+    pub sequence: i32,
+    /// The batches, oldest first.
+    pub batches: Vec<BatchDigest>,
+}
+
+/// Identifies the records of one batch of a push link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchDigest {
+    /// The local offset after its last record.
+    pub end: Offset,
+    /// The number of its records.
+    pub record_count: u32,
+    /// The CRC-32C of the local offset, timestamp, key and value of each record.
+    pub crc: u32,
 }
 
 /// What the leader of a mirrored partition needs besides its log, whose end is the position.

@@ -284,6 +284,7 @@ impl Source {
             position,
             last_epoch: None,
             acknowledged: acknowledged.collect(),
+            unacknowledged: BTreeMap::new(),
             remote_partition_count: self.partition_count,
             missed_count: self.missed_count,
             skipped_count: self.skipped_count,

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use highwater_sasl::{Credential, ScramHash};
 use highwater_types::{
-    BackupState, BrokerId, DiskProblem, Endpoint, LeaderEpoch, Link, LinkDefinition, LinkDirection,
-    LinkId, LinkLogin, LinkProgress, LinkSasl, LinkTls, NamePatterns, Offset, Principal,
-    PullProgress, PullStop, PushProgress, RebalancePhase, Release, SealedSegment, SegmentNo,
-    StoredProgress, Tier, TopicId, TopicIdPartition,
+    BackupState, BatchDigest, BrokerId, DiskProblem, Endpoint, LeaderEpoch, Link, LinkDefinition,
+    LinkDirection, LinkId, LinkLogin, LinkProgress, LinkSasl, LinkTls, NamePatterns, Offset,
+    Principal, ProducerBatches, ProducerEpoch, ProducerId, ProducerIdAndEpoch, PullProgress,
+    PullStop, PushProgress, RebalancePhase, Release, SealedSegment, SegmentNo, StoredProgress,
+    Tier, TopicId, TopicIdPartition,
 };
 
 use super::*;
@@ -314,10 +315,24 @@ pub(super) fn link_records() -> Vec<MetadataRecord> {
         let partitions = keys.zip(stored).collect();
         MetadataRecord::LinkProgressed { link, partitions }
     };
+    let unacknowledged = ProducerBatches {
+        remote_cluster_id: "other".to_owned(),
+        producer: ProducerIdAndEpoch {
+            id: ProducerId(9),
+            epoch: ProducerEpoch(10),
+        },
+        sequence: 11,
+        batches: vec![BatchDigest {
+            end: Offset(20),
+            record_count: 12,
+            crc: 13,
+        }],
+    };
     let pushed = LinkProgress::Push(PushProgress {
         position: Offset(4),
         last_epoch: Some(LeaderEpoch(1)),
         acknowledged: [(2, Offset(5))].into(),
+        unacknowledged: [(3, unacknowledged)].into(),
         remote_partition_count: 6,
         missed_count: 7,
         skipped_count: 8,

@@ -136,6 +136,8 @@ impl Links {
                     *offset = end.min(*offset);
                     *offset > push.position
                 });
+                push.unacknowledged
+                    .retain(|_, sent| sent.batches.iter().all(|batch| batch.end <= end));
             }
         }
     }
