@@ -51,4 +51,22 @@ def test_tables_fit_a_laptop_and_do_not_widen_the_page_on_a_phone(site, browser,
         browser.open(f"{site.as_uri()}/{page}.html")
         overflows = browser.evaluate(f"[...document.querySelectorAll('{selector}')].map(it => it.scrollWidth - it.clientWidth)")
         assert max(overflows) == 0, f"at {width} px"
+        assert width < 1280 or not browser.evaluate("document.querySelectorAll('.stacked').length"), "a table lost its columns"
     assert not browser.problems
+
+
+@pytest.mark.parametrize("width", [1280, 390])
+def test_no_name_of_a_setting_breaks_across_lines(site, browser, width):
+    browser.resize(width, 800)
+    browser.open(f"{site.as_uri()}/operators/configuration.html")
+    browser.evaluate("document.fonts.ready.then(() => 0)")
+    lines = dict(browser.evaluate("[...document.querySelectorAll('main :is(h3, td) code')].map(code => [code.textContent, code.getClientRects().length])"))
+    assert "retention.ms" in lines
+    assert not [name for name, count in lines.items() if count > 1 and re.fullmatch(r"[a-z0-9_.]+", name)]
+
+
+def test_the_site_has_the_colours_of_the_console(site, browser):
+    for theme, surface in [("dark", "rgb(20, 28, 44)"), ("light", "rgb(255, 255, 255)")]:
+        browser.theme(theme)
+        browser.open(f"{site.as_uri()}/index.html")
+        assert browser.evaluate("getComputedStyle(document.documentElement).backgroundColor") == surface
