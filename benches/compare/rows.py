@@ -271,7 +271,7 @@ def restart(bench):
             side.discard()
 
 
-# The rows of the main page and of the README. Those that share one warm Kafka are adjacent.
+# The rows of the main page. Those that share one warm Kafka are adjacent.
 DEFAULT = (machine, journal_limits, start, mqtt.mqtt_publish, fleet.fleet_storm, installed.installed_bulk,
            installed.installed_saturating, installed.installed_keyed, installed.installed_compressed, compressed.compressed_catch_up,
            installed.installed_e2e, installed.produce_sync_many,
