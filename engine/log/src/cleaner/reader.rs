@@ -32,7 +32,8 @@ pub(crate) struct SegmentReader {
 impl SegmentReader {
     pub(crate) fn new(file: SegmentFile, path: String, segment: SegmentId, seed: CrcSeed) -> Self {
         Self {
-            file,
+            // A pass over a whole log would fill the block cache, and evict the blocks of consumers.
+            file: file.into_sequential(),
             path,
             segment,
             seed,

@@ -65,6 +65,15 @@ impl PackedFile {
         }
     }
 
+    /// The same file with a cache of its own, which holds one block.
+    pub(super) fn with_own_cache(&self) -> Self {
+        let cache = BlockCache::default();
+        Self {
+            table: self.table.clone(),
+            ..Self::new(self.file.clone(), &self.path, self.plain_len, &cache)
+        }
+    }
+
     pub(crate) fn table(&self) -> Result<Arc<Table>, DiskError> {
         if let Some(table) = self.table.get() {
             return Ok(Arc::clone(table));

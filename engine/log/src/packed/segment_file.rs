@@ -56,6 +56,14 @@ impl SegmentFile {
         Self(Format::Packed(Arc::new(packed)))
     }
 
+    /// The same file for one sequential reader, whose blocks stay out of the shared cache.
+    pub(crate) fn into_sequential(self) -> Self {
+        match self.0 {
+            Format::Plain(file) => Self::plain(file),
+            Format::Packed(packed) => Self(Format::Packed(Arc::new(packed.with_own_cache()))),
+        }
+    }
+
     /// The length of the file on disk, in bytes, if it is packed.
     #[must_use]
     pub fn packed_len(&self) -> Option<u64> {

@@ -2,12 +2,13 @@
 //! passes themselves.
 
 use highwater_record::{BatchFacts, TransactionMarker, TransactionOutcome};
+use highwater_runtime::Gauge;
 use highwater_types::CleanOffsets;
 
 use super::*;
 use crate::{
-    CleanLimits, CleanerStats, CompactionConfig, DifferenceKind, GroupRewrite, Side, diff, dump,
-    verify,
+    BlockCache, CleanLimits, CleanerStats, CompactionConfig, DifferenceKind, GroupRewrite,
+    SegmentCompression, Side, diff, dump, verify,
 };
 
 fn create_compacted(rt: &TestRuntime, retention_ms: Option<u64>) -> TestLog {
@@ -131,6 +132,29 @@ fn a_compacted_log_before_and_after_its_delete_horizon() {
     sync(&rt, &mut log);
     insta::assert_snapshot!(format!("{swapped}\n{}", dumped()));
     assert_eq!(verify(rt.disk(), "orders-0"), Ok(vec![]));
+}
+
+#[test]
+fn a_pass_over_packed_segments_adds_nothing_to_the_block_cache() {
+    let rt = TestRuntime::new(1);
+    let mut log = create_compacted(&rt, None);
+    let cached = Gauge::default();
+    let mut config = log.config().clone();
+    config.packing.compression = SegmentCompression::Zstd;
+    config.packing.delay_ms = 0;
+    config.packing.blocks = BlockCache::with_gauge(1 << 20, cached.clone());
+    log.reconfigure(config);
+    for _ in 0..20 {
+        write(&mut log, None, &format!("a={}", "1".repeat(1_000)));
+    }
+    log.roll(NOW_MS).expect("space");
+    sync(&rt, &mut log);
+    assert_eq!(packed::pack_all(&rt, &mut log), [true, false]);
+    assert_eq!(cached.get(), 0);
+
+    clean(&rt, &mut log, NOW_MS);
+
+    assert_eq!(cached.get(), 0);
 }
 
 #[test]
