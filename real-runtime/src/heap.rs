@@ -15,8 +15,10 @@ const QUIET_CPU_MAX: Duration = Duration::from_millis(100);
 const WORK_CPU_MIN: Duration = Duration::from_millis(20);
 /// A trim blocks allocations, so the pause after it is this many times its duration.
 const PAUSE_FACTOR: u32 = 200;
-/// The heap is trimmed this often even if the process stays busy.
-const INTERVAL_MAX: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The heap is trimmed this often even if the process stays busy. An idle cache releases its
+/// entries within the same time, and they would otherwise stay resident.
+const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// Starts a thread that trims the heap after each burst of work. Call it once per process.
 pub fn trim_in_background() {
@@ -37,7 +39,7 @@ pub fn trim_in_background() {
             let began = Instant::now();
             crate::os::trim_heap();
             (since, cpu_since) = (began, cpu());
-            thread::sleep((began.elapsed() * PAUSE_FACTOR).min(INTERVAL_MAX));
+            thread::sleep((began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
         }
     });
 }
@@ -52,11 +54,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_heap_is_trimmed_after_a_burst_and_rarely_during_one() {
+    fn the_heap_is_trimmed_after_a_burst_and_every_ten_seconds_during_one() {
         let ms = Duration::from_millis;
         assert!(is_due(ms(3_000), ms(2_000), ms(5)));
         assert!(!is_due(ms(3_000), ms(2_000), ms(900)));
-        assert!(is_due(ms(60_000), ms(50_000), ms(900)));
+        assert!(is_due(ms(10_000), ms(9_000), ms(900)));
         assert!(!is_due(ms(600_000), ms(1), ms(0)));
     }
 }
