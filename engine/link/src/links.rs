@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use highwater_broker::Broker;
+use highwater_broker::{Broker, TransferParticipant};
 use highwater_kafka_client::Dialer;
 use highwater_protocol_admin::links::BrokerLinkStatus;
 use highwater_runtime::task::{LocalBoxFuture, Notify, timeout};
 use highwater_runtime::{Gauge, Lock};
-use highwater_types::{Link, LinkId, MemoryKind};
+use highwater_types::{LeaderEpoch, Link, LinkId, MemoryKind, TopicIdPartition};
 
 use crate::change_log::log_changes;
 use crate::context::LinkContext;
 use crate::{mirror, pull, push};
 
-/// How long a shutdown waits for push links to get their acknowledgements and store their positions.
+/// How long a shutdown waits for push links to get their acknowledgements and store their progress.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The links on one broker. Shared by all cores.
@@ -34,7 +34,7 @@ pub struct Links {
 impl Links {
     /// Creates the service. No link runs before [`Links::start`].
     pub fn new(broker: &Arc<Broker>) -> Arc<Self> {
-        Arc::new(Self {
+        let links = Arc::new(Self {
             broker: Arc::clone(broker),
             dialer: Lock::new(Arc::new(broker.runtime().net().clone())),
             memory: broker.limit_monitor().memory().gauge(MemoryKind::Links),
@@ -42,7 +42,9 @@ impl Links {
             ended: Notify::default(),
             is_started: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
-        })
+        });
+        broker.set_transfer_participant(Arc::<Self>::downgrade(&links));
+        links
     }
 
     /// Sets how links connect. Call it before [`Links::start`].
@@ -59,7 +61,7 @@ impl Links {
         }
     }
 
-    /// Stops the links before a shutdown. A push link stores its position, so that the restart repeats
+    /// Stops the links before a shutdown. A push link stores its progress, so that the restart repeats
     /// no record.
     pub fn drain(&self) -> LocalBoxFuture<'_, ()> {
         Box::pin(async {
@@ -132,5 +134,16 @@ impl Links {
             this.ended.notify_all();
         });
         context
+    }
+}
+
+impl TransferParticipant for Links {
+    fn prepare_transfer(&self, partitions: &[(TopicIdPartition, LeaderEpoch)]) -> bool {
+        let running = Vec::from_iter(self.running.lock().values().cloned());
+        let mut is_ready = true;
+        for context in running {
+            is_ready &= push::prepare_transfer(&context, partitions);
+        }
+        is_ready
     }
 }

@@ -3,10 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use highwater_types::BatchDigest;
+
 use super::chunk::Chunk;
 use super::outcome::Outcome;
 
-/// At least one record, from any number of local partitions. It is encoded again for each attempt.
+/// At least one record, from one local partition. It is encoded again for each attempt.
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) chunks: Vec<Chunk>,
@@ -16,8 +18,6 @@ pub(super) struct Batch {
     pub(super) is_uncertain: bool,
     /// Whether it is likely to be rejected, so that no batch is sent behind it.
     pub(super) is_suspect: bool,
-    /// Whether it has records of a partition that this broker no longer leads.
-    pub(super) is_obsolete: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -35,7 +35,23 @@ impl Batch {
             state: State::Unsent,
             sent_at: Duration::ZERO,
             is_uncertain: false,
-            is_obsolete: false,
+        }
+    }
+
+    /// Takes the batch with `digest` from the front of `chunks`. Returns `None` if they have other
+    /// records, which the other cluster would discard as duplicates.
+    pub(super) fn inherited(digest: &BatchDigest, chunks: &mut VecDeque<Chunk>) -> Option<Self> {
+        let chunks = take_front(chunks, digest.record_count.max(1) as usize, usize::MAX);
+        let mut batch = (!chunks.is_empty()).then(|| Self::new(chunks))?;
+        batch.is_uncertain = true;
+        (batch.digest() == *digest).then_some(batch)
+    }
+
+    pub(super) fn digest(&self) -> BatchDigest {
+        BatchDigest {
+            end: self.chunks.last().expect("a batch has a record").end,
+            record_count: self.record_count() as u32,
+            crc: self.chunks.iter().fold(0, |crc, chunk| chunk.crc(crc)),
         }
     }
 

@@ -54,6 +54,19 @@ impl Chunk {
         std::iter::from_fn(move || (!rest.is_empty()).then(|| take_record(&mut rest)))
     }
 
+    /// Continues the CRC-32C `crc` with the records. Their headers depend on the other cluster, and are
+    /// left out.
+    pub(super) fn crc(&self, mut crc: u32) -> u32 {
+        let mut rest = &self.bytes[..];
+        while !rest.is_empty() {
+            crc = crc32c::crc32c_append(crc, &rest[..FIXED_BYTES - size_of::<i32>()]);
+            let (_, record) = take_record(&mut rest);
+            let fields = [record.key, record.value].into_iter().flatten();
+            crc = fields.fold(crc, crc32c::crc32c_append);
+        }
+        crc
+    }
+
     /// Removes and returns the longest prefix within both limits, but at least one record. Returns
     /// `None`, and changes nothing, if that is the whole chunk.
     pub(super) fn split_front(&mut self, count_max: usize, len_max: usize) -> Option<Self> {

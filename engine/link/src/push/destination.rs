@@ -1,4 +1,5 @@
-//! The idempotent producer of one remote partition: batches, sequence numbers and retries (KIP-98).
+//! The idempotent producer from one local to one remote partition: batches, sequence numbers and retries
+//! (KIP-98).
 //!
 //! ```text
 //!  queue --> batches: unsent --> in flight --> acknowledged, oldest first
@@ -12,18 +13,22 @@
 //! its record. The broker then appends each record once, even if its batch is split: it accepts either
 //! the whole batch or its first part, and rejects the other one as out of order. To omit a record after
 //! such an attempt, the partition continues with another producer id.
+//!
+//! Once batches are stored for the next leader, their producer gets no further batch here. So they stay
+//! among the five that the broker remembers, and however old the stored progress is, its sequence
+//! numbers never belong to other records.
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use highwater_runtime::Backoff;
-use highwater_types::{ProducerIdAndEpoch, plant};
+use highwater_types::{ProducerBatches, ProducerIdAndEpoch, plant};
 
 use super::batch::{Batch, State, sequence_after, take_front};
-use super::chunk::{Chunk, SourceId};
+use super::chunk::Chunk;
 use super::outcome::{Cause, Failure, Outcome};
 use super::source::Stop;
 
@@ -54,7 +59,7 @@ pub(super) enum Effect {
     /// The chunk must be read again.
     Dropped(Chunk),
     /// The record was rejected. The stop's `remote_partition` is not set.
-    Stopped(SourceId, Stop),
+    Stopped(Stop),
     /// A batch of several records with this many bytes was too large.
     TooLarge(usize),
     /// The partition must never again start a sequence with this producer.
@@ -64,7 +69,7 @@ pub(super) enum Effect {
     Mark(&'static str),
 }
 
-/// One remote partition.
+/// One remote partition, for the records of one local partition.
 #[derive(Debug, Default)]
 pub(super) struct Destination {
     queue: VecDeque<Chunk>,
@@ -73,6 +78,8 @@ pub(super) struct Destination {
     pub(super) producer: Option<ProducerIdAndEpoch>,
     /// The sequence number of the oldest batch, or else of the next one.
     pub(super) sequence: i32,
+    /// Whether `batches` may be in the metadata. All of them are then uncertain.
+    pub(super) is_stored: bool,
     acknowledged_at: Option<Duration>,
     out_of_sequence_since: Option<Duration>,
     /// The last failure, until the broker accepts a batch or rejects its records.
@@ -81,13 +88,39 @@ pub(super) struct Destination {
     pub(super) retry_at: Duration,
     /// Whether it takes no chunks, so that a failure holds little memory.
     pub(super) is_blocked: bool,
-    /// The local partitions that wait until it takes chunks.
-    pub(super) waiting: BTreeSet<u32>,
+    /// Whether the local partition waits until it takes chunks.
+    pub(super) is_awaited: bool,
     /// The broker in whose queue it is.
     pub(super) scheduled_for: Option<i32>,
 }
 
 impl Destination {
+    /// Resends `batches`, which are the first ones of `stored`.
+    pub(super) fn inherited(stored: &ProducerBatches, batches: VecDeque<Batch>) -> Self {
+        Self {
+            batches,
+            producer: Some(stored.producer),
+            sequence: stored.sequence & i32::MAX,
+            is_stored: true,
+            ..Self::default()
+        }
+    }
+
+    /// Describes the batches for the next leader, if there are any. That leader may then send them.
+    pub(super) fn store(&mut self, remote_cluster_id: &str) -> Option<ProducerBatches> {
+        let producer = self.producer.filter(|_| !self.batches.is_empty())?;
+        self.is_stored = true;
+        for batch in &mut self.batches {
+            batch.is_uncertain = true;
+        }
+        Some(ProducerBatches {
+            remote_cluster_id: remote_cluster_id.to_owned(),
+            producer,
+            sequence: self.sequence,
+            batches: self.batches.iter().map(Batch::digest).collect(),
+        })
+    }
+
     /// Queues `chunk`, or drops it while the partition is blocked.
     pub(super) fn push(&mut self, chunk: Chunk, effects: &mut Vec<Effect>) {
         self.queue.push_back(chunk);
@@ -105,16 +138,13 @@ impl Destination {
         let may_follow = |batch: &Batch| {
             is_known && matches!(batch.state, State::InFlight(_)) && !batch.is_suspect
         };
-        let has_next = match self.batches.get(sent_count) {
-            Some(next) => !next.is_obsolete,
-            None => !self.queue.is_empty() || self.is_blocked && sent_count == 0,
-        };
+        let has_next = sent_count < self.batches.len()
+            || !self.queue.is_empty() && !self.is_stored
+            || self.is_blocked && sent_count == 0;
         has_next
             && now >= self.retry_at
             && sent_count < IN_FLIGHT_MAX
-            && self
-                .sent()
-                .all(|sent| may_follow(sent) && !sent.is_obsolete)
+            && self.sent().all(may_follow)
     }
 
     /// Whether it has records in memory.
@@ -209,28 +239,7 @@ impl Destination {
         self.out_of_sequence_since = None;
     }
 
-    /// Sends no more records of `source`. Resending them could put them behind later records from the
-    /// new leader, so their batch is given up, even if that repeats its other records.
-    pub(super) fn remove_source(
-        &mut self,
-        source: SourceId,
-        now: Duration,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.waiting.remove(&source.partition);
-        self.drop_queued(source, effects);
-        for batch in &mut self.batches {
-            batch.is_obsolete |= batch.chunks.iter().any(|chunk| chunk.source == source);
-        }
-        self.settle(now, effects);
-    }
-
-    /// Drops the chunks that are in no batch yet.
-    pub(super) fn drop_queue(&mut self, effects: &mut Vec<Effect>) {
-        effects.extend(self.queue.drain(..).map(Effect::Dropped));
-    }
-
-    /// Drops everything, because the partition no longer exists.
+    /// Drops everything, because the local or the remote partition is gone.
     pub(super) fn clear(&mut self, effects: &mut Vec<Effect>) {
         self.abandon_producer(effects);
         self.unbatch(effects);
@@ -244,6 +253,7 @@ impl Destination {
         let mut others = self.batches.iter().skip(sent_count);
         assert!(others.all(|batch| batch.state == State::Unsent));
         assert!(self.batches.is_empty() || self.producer.is_some());
+        assert!(!self.is_stored || self.is_uncertain());
         assert!(self.sequence >= 0, "sequence {}", self.sequence);
         assert!(!self.is_blocked || self.failure.is_some());
     }
@@ -267,6 +277,9 @@ impl Destination {
             self.recover();
             effects.extend(batch.chunks.into_iter().map(Effect::Acknowledged));
         }
+        if self.is_stored && self.batches.is_empty() {
+            self.abandon_producer(effects);
+        }
         if self.in_flight().next().is_some() {
             return;
         }
@@ -277,11 +290,6 @@ impl Destination {
                     matches!(outcome, Outcome::Acknowledged | Outcome::Unknown(_));
                 oldest.get_or_insert(outcome);
             }
-        }
-        if self.batches.front().is_some_and(|batch| batch.is_obsolete) {
-            effects.push(Effect::Mark("link.push-batch-obsolete"));
-            self.unbatch(effects);
-            return self.drop_queue(effects);
         }
         match oldest {
             None | Some(Outcome::Acknowledged) => {}
@@ -318,14 +326,9 @@ impl Destination {
                 reason,
                 retry_at: now + pause.clamp(Backoff::OUTAGE.max(), Backoff::BACKGROUND.max()),
             };
-            let source = oldest.chunks[0].source;
-            let is_obsolete = self.batches.iter().any(|batch| batch.is_obsolete);
             self.unbatch(effects);
-            self.drop_queued(source, effects);
-            if is_obsolete {
-                self.drop_queue(effects);
-            }
-            return effects.push(Effect::Stopped(source, stop));
+            self.drop_queue(effects);
+            return effects.push(Effect::Stopped(stop));
         }
         effects.push(Effect::Mark("link.push-batch-split"));
         if cause == Cause::Size {
@@ -356,14 +359,13 @@ impl Destination {
     fn abandon_producer(&mut self, effects: &mut Vec<Effect>) {
         effects.extend(self.producer.take().map(Effect::Abandoned));
         self.sequence = 0;
+        self.is_stored = false;
         self.acknowledged_at = None;
         self.out_of_sequence_since = None;
     }
 
-    fn drop_queued(&mut self, source: SourceId, effects: &mut Vec<Effect>) {
-        let queue = std::mem::take(&mut self.queue).into_iter();
-        let (dropped, kept): (VecDeque<_>, _) = queue.partition(|chunk| chunk.source == source);
-        self.queue = kept;
-        effects.extend(dropped.into_iter().map(Effect::Dropped));
+    /// Drops the chunks that are in no batch yet.
+    fn drop_queue(&mut self, effects: &mut Vec<Effect>) {
+        effects.extend(self.queue.drain(..).map(Effect::Dropped));
     }
 }

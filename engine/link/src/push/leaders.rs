@@ -28,7 +28,7 @@ pub(super) struct Leaders {
 /// A local replica that leads in `epoch`.
 pub(super) struct Leader {
     pub(super) replica: Arc<Partition>,
-    epoch: LeaderEpoch,
+    pub(super) epoch: LeaderEpoch,
     /// What the metadata is known to have.
     stored: Option<PushProgress>,
     lag: LagClock,
@@ -140,11 +140,11 @@ impl Leaders {
     }
 
     /// The progress that the metadata does not have yet.
-    pub(super) fn unstored(&mut self, sender: &mut Sender, is_final: bool) -> Progress {
+    pub(super) fn unstored(&mut self, sender: &mut Sender) -> Progress {
         self.has_urgent_progress = false;
         let tiers = self.context.broker.tiers();
         let changed = self.partitions.iter().filter_map(|(key, leader)| {
-            let mut progress = sender.source_mut(*key).progress(is_final);
+            let mut progress = sender.progress(*key);
             progress.last_epoch = leader.stored.as_ref().and_then(|old| old.last_epoch);
             if leader.stored.as_ref() == Some(&progress) {
                 return None;
@@ -299,6 +299,7 @@ impl Leaders {
                 self.context.name
             );
             progress.position = progress.position.min(intact_end);
+            progress.unacknowledged.clear();
             for end in progress.acknowledged.values_mut() {
                 *end = intact_end.min(*end);
             }

@@ -2,14 +2,18 @@
 //!
 //! ```text
 //!  log --read--> Source --chunks--> Destination --batches--> Session --Produce--> the other cluster
-//!                one for each       one for each
-//!                local partition    remote partition
+//!                one for each       one for each local and
+//!                local partition    each remote partition
 //!                '----------- Sender -----------'
 //! ```
 //! [`sender::Sender`] makes the decisions, without I/O. [`pusher::Pusher`] is the task around it.
 //!
 //! The log is the only durable buffer. Records that cannot be sent now are dropped from memory and read
 //! again later, except for a batch that may have been appended: that is resent unchanged.
+//!
+//! Before a clean stop or a planned leader change, a partition is paused, and its progress is stored
+//! with the producer, sequence number and digest of each such batch. The next leader inherits them: it
+//! reads the same records, and resends the same batches. So a batch has records of one local partition.
 
 mod admin;
 mod batch;
@@ -26,6 +30,7 @@ mod sender;
 mod session;
 mod source;
 mod target;
+mod transfers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +39,7 @@ use highwater_partition::ReadySet;
 use highwater_protocol_peer::PeerRejection;
 use highwater_runtime::Lock;
 use highwater_runtime::task::{LocalBoxFuture, oneshot, timeout};
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{LeaderEpoch, Offset, TopicIdPartition, plant};
 
 use crate::context::LinkContext;
 
@@ -44,9 +49,10 @@ const SKIP_TIMEOUT: Duration = Duration::from_secs(9);
 /// What request handlers on other cores share with the task.
 #[derive(Default)]
 pub(crate) struct Shared {
-    /// Wakes the task for a partition that has changed, or has a skip.
+    /// Wakes the task for a partition that has changed, or has a skip or a transfer.
     ready: Arc<ReadySet>,
     skips: Lock<Vec<Skip>>,
+    transfers: transfers::Transfers,
 }
 
 /// An operator's request to skip a rejected record.
@@ -59,6 +65,32 @@ struct Skip {
 /// Runs until the link stops on this broker.
 pub(crate) fn run(context: &Arc<LinkContext>) -> LocalBoxFuture<'_, ()> {
     Box::pin(pusher::Pusher::new(context).run())
+}
+
+/// Pauses those of `partitions` that the link pushes, because other brokers will lead them in the given
+/// epochs. Returns whether the progress of all of them is stored.
+pub(crate) fn prepare_transfer(
+    context: &LinkContext,
+    partitions: &[(TopicIdPartition, LeaderEpoch)],
+) -> bool {
+    let Some(link) = context.link().filter(|link| link.definition.is_push()) else {
+        return true;
+    };
+    plant!("link-ignores-transfer" => return true);
+    let (state, now) = (context.broker.metadata().state(), context.runtime().mono());
+    let mut is_ready = true;
+    for (key, next) in partitions.iter().copied() {
+        if let Some(topic) = state.topic_by_id(key.topic)
+            && let Some(partition) = state.partition_by_id(key)
+            && state.is_linked(&link, topic)
+            && partition.leader_epoch < next
+            && !context.push.transfers.announce(key, next, now)
+        {
+            context.push.ready.notify(key);
+            is_ready = false;
+        }
+    }
+    is_ready
 }
 
 /// Skips the rejected record at `offset`, at which the partition `key` has stopped. Returns once that

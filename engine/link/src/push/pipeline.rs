@@ -7,6 +7,9 @@ use super::destination::IN_FLIGHT_MAX;
 
 /// The bounds of a request before compression.
 const REQUEST_BYTES: RangeInclusive<usize> = 8 << 10..=4 << 20;
+/// The most requests in flight. A request has only one batch for each remote partition, so it takes
+/// several to fill the connection if many local partitions have records for the same one.
+const REQUESTS_MAX: usize = 32;
 /// Requests grow while their responses take less than this, and shrink if they take twice as long. So
 /// a slow or unreliable network completes requests, and a shutdown can wait for those in flight.
 const LATENCY_TARGET: Duration = Duration::from_millis(1_500);
@@ -16,6 +19,10 @@ const LATENCY_TARGET: Duration = Duration::from_millis(1_500);
 pub(super) struct Pipeline {
     /// The requests that are being encoded or await their responses.
     request_count: usize,
+    /// Their bytes before compression.
+    len: usize,
+    /// Whether the last one has left out a batch, because it had another for that remote partition.
+    is_partial: bool,
     /// Requests are encoded one at a time, which keeps their order.
     is_encoding: bool,
     pub(super) request_len_max: usize,
@@ -25,6 +32,8 @@ impl Default for Pipeline {
     fn default() -> Self {
         Self {
             request_count: 0,
+            len: 0,
+            is_partial: false,
             is_encoding: false,
             request_len_max: *REQUEST_BYTES.start(),
         }
@@ -37,10 +46,18 @@ impl Pipeline {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        !self.is_encoding && self.request_count < IN_FLIGHT_MAX
+        let is_underfilled = self.is_partial && self.len < IN_FLIGHT_MAX * self.request_len_max;
+        let count_max = if is_underfilled {
+            REQUESTS_MAX
+        } else {
+            IN_FLIGHT_MAX
+        };
+        !self.is_encoding && self.request_count < count_max
     }
 
-    pub(super) fn on_encoding(&mut self) {
+    pub(super) fn on_encoding(&mut self, len: usize, is_partial: bool) {
+        self.len += len;
+        self.is_partial = is_partial;
         self.is_encoding = true;
         self.request_count += 1;
     }
@@ -51,9 +68,11 @@ impl Pipeline {
 
     /// Records the end of a request that had `len` bytes before compression.
     pub(super) fn on_completed(&mut self, len: usize, latency: Duration) {
+        let used_len = len.max(self.len / IN_FLIGHT_MAX);
         self.request_count -= 1;
+        self.len -= len;
         let next = if latency < LATENCY_TARGET {
-            self.request_len_max.max(2 * len)
+            self.request_len_max.max(2 * used_len)
         } else if latency > 2 * LATENCY_TARGET {
             self.request_len_max / 2
         } else {
@@ -72,10 +91,23 @@ mod tests {
         let mut pipeline = Pipeline::default();
         let requests = [(100, 0), (8 << 10, 0), (16 << 10, 0), (32 << 10, 2), (0, 4)];
         let limits = requests.map(|(len, seconds)| {
-            pipeline.on_encoding();
+            pipeline.on_encoding(len, false);
             pipeline.on_completed(len, Duration::from_secs(seconds));
             pipeline.request_len_max >> 10
         });
         assert_eq!(limits, [8, 16, 32, 32, 16]);
+    }
+
+    #[test]
+    fn partial_requests_are_limited_by_their_bytes() {
+        let counts = [(100, false), (100, true), (4 << 10, true)].map(|(len, is_partial)| {
+            let mut pipeline = Pipeline::default();
+            while pipeline.has_room() {
+                pipeline.on_encoding(len, is_partial);
+                pipeline.on_sent();
+            }
+            pipeline.request_count
+        });
+        assert_eq!(counts, [IN_FLIGHT_MAX, REQUESTS_MAX, 10]);
     }
 }

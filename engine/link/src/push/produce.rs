@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::chunk::Chunk;
 use super::destination::Attempt;
 use super::outcome::{Cause, Failure, Outcome};
-use super::sender::RemotePartition;
+use super::sender::PartitionPair;
 
 /// How long a broker may wait for its replicas.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(15);
@@ -26,7 +26,7 @@ const MESSAGE_CHARS_MAX: usize = 300;
 /// One batch of a request.
 #[derive(Debug)]
 pub(super) struct SentBatch {
-    pub(super) remote: RemotePartition,
+    pub(super) pair: PartitionPair,
     pub(super) topic: String,
     pub(super) attempt: u64,
     pub(super) wire_len: usize,
@@ -34,22 +34,22 @@ pub(super) struct SentBatch {
 
 /// Builds the request for `attempts`, each with the name of its remote topic.
 pub(super) fn encode(
-    attempts: Vec<(RemotePartition, String, Attempt)>,
+    attempts: Vec<(PartitionPair, String, Attempt)>,
     compressor: &mut Compressor,
 ) -> (ProduceRequest, Vec<SentBatch>) {
     let mut topics = BTreeMap::<String, Vec<PartitionProduceData>>::new();
     let mut sent = Vec::new();
     let mut records = BytesMut::new();
-    for (remote, topic, attempt) in attempts {
+    for (pair, topic, attempt) in attempts {
         let wire = encode_batch(&attempt, compressor, &mut records);
         sent.push(SentBatch {
-            remote,
+            pair,
             topic: topic.clone(),
             attempt: attempt.id,
             wire_len: wire.len(),
         });
         let data = PartitionProduceData::default()
-            .with_index(remote.index.cast_signed())
+            .with_index(pair.remote.cast_signed())
             .with_records(Some(wire));
         topics.entry(topic).or_default().push(data);
     }

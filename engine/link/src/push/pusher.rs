@@ -1,6 +1,6 @@
 //! The task of a push link on one broker. It passes events to the sender, and starts what that asks for.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -13,12 +13,12 @@ use futures_util::{FutureExt, StreamExt};
 use highwater_broker::access::Router;
 use highwater_protocol_admin::links::LinkProblem;
 use highwater_protocol_peer::PeerRejection;
-use highwater_runtime::interval;
 use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
+use highwater_runtime::{interval, warn};
 use highwater_types::{TopicIdPartition, strict_checks};
 
 use super::headers::Route;
-use super::leaders::{Leaders, Progress};
+use super::leaders::{Leader, Leaders, Progress};
 use super::outcome::Failure;
 use super::read::{Read, TooLarge};
 use super::sender::{ReadResult, Sender, Window};
@@ -30,7 +30,7 @@ use crate::status::{Task, note_throttling};
 
 /// After a crash, the records of about this time are repeated.
 const STORE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a shutdown waits for acknowledgements. With the commit, it is within the link's time.
+/// How long a shutdown waits for the requests in flight. With the commit, it is within the link's time.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The concurrent reads. Together they may exceed their reserved memory by the window.
 const READS_MAX: usize = 8;
@@ -45,14 +45,15 @@ pub(super) struct Pusher {
     leaders: Leaders,
     /// `None` once the link is removed.
     session: Option<Session>,
-    /// The last known id of the other cluster.
-    remote_cluster_id: Option<String>,
+    /// The partitions that are paused for a planned leader change, and whether each is ready for it.
+    transfers: BTreeMap<TopicIdPartition, bool>,
     jobs: FuturesUnordered<LocalBoxFuture<'static, Event>>,
     read_count: usize,
     tiered_read_count: usize,
     /// The partitions that wait for a read from the object store to end. They are woken in turn.
     deferred: BTreeSet<TopicIdPartition>,
-    /// The reads that have found a batch far above their reserved memory. They run one at a time.
+    /// The reads of inherited batches, and those that have found a batch far above their reserved
+    /// memory. They run one at a time.
     large_reads: VecDeque<Read>,
     is_reading_large: bool,
     /// The skips that wait for a retry of their record to end.
@@ -81,7 +82,7 @@ impl Pusher {
             sender: Sender::default(),
             leaders: Leaders::new(context),
             session: None,
-            remote_cluster_id: None,
+            transfers: BTreeMap::new(),
             jobs: FuturesUnordered::new(),
             read_count: 0,
             tiered_read_count: 0,
@@ -108,10 +109,11 @@ impl Pusher {
             let now = runtime.mono();
             self.follow_link(now, &mut events);
             self.follow_leadership(now);
+            self.follow_transfers(now);
             events.drain(..).for_each(|event| self.handle(event, now));
             if context.is_stopping() {
                 let deadline = *drain_deadline.get_or_insert(now + DRAIN_TIMEOUT);
-                if !self.sender.drain(now) || now >= deadline || self.session.is_none() {
+                if !self.sender.drain() || now >= deadline || self.session.is_none() {
                     break;
                 }
             }
@@ -154,9 +156,8 @@ impl Pusher {
         if let Some(id) = link
             .as_ref()
             .and_then(|link| link.remote_cluster_id.as_ref())
-            && self.remote_cluster_id.replace(id.clone()).as_ref() != Some(id)
         {
-            self.sender.forget_cluster(now);
+            self.sender.set_cluster(id, now);
         }
         self.session = link.map(|link| Session::new(&self.context, link));
         self.last_tick = None;
@@ -182,6 +183,16 @@ impl Pusher {
             self.leaders.reconcile(&mut self.sender, now);
             self.report(now);
         }
+    }
+
+    /// Pauses the partitions that are about to get another leader, and resumes those that have not.
+    fn follow_transfers(&mut self, now: Duration) {
+        let epoch_of = |key| self.leaders.get(key).map(|leader| leader.epoch);
+        let pending = self.context.push.transfers.pending(now, epoch_of);
+        for key in self.transfers.keys().chain(pending.keys()) {
+            self.sender.set_paused(*key, pending.contains_key(key), now);
+        }
+        self.transfers = pending;
     }
 
     fn report(&mut self, now: Duration) {
@@ -286,8 +297,8 @@ impl Pusher {
             }
             if !self.context.is_stopping() {
                 self.start_reads(now);
-                self.store_if_due(now);
             }
+            self.store_if_due(now);
         }
         self.account();
         wake_at
@@ -335,7 +346,7 @@ impl Pusher {
                 topic: topic.clone(),
                 topic_id: key.topic,
                 partition: key.partition,
-                remote_cluster_id: self.remote_cluster_id.clone().unwrap_or_default(),
+                remote_cluster_id: self.sender.remote_cluster_id.clone(),
                 remote_topic: session.remote_name(topic),
                 renames_publisher: session.renamed.contains(&key.topic),
             };
@@ -346,11 +357,16 @@ impl Pusher {
                 is_tiered,
                 excess_max: Some(window.bytes_max / READS_MAX),
             };
-            self.spawn_read(read);
+            if read.plan.inherited.is_empty() {
+                self.spawn_read(read);
+            } else {
+                self.large_reads.push_back(read);
+            }
         }
+        self.start_large_read(window);
     }
 
-    /// Repeats the oldest read that has found a large batch, once the previous one has left room.
+    /// Starts the oldest of the large reads, once the previous one has left room.
     fn start_large_read(&mut self, window: Window) {
         let reserved_len = self
             .large_reads
@@ -400,11 +416,14 @@ impl Pusher {
     }
 
     fn store_if_due(&mut self, now: Duration) {
-        if self.is_storing || now < self.store_at && !self.leaders.has_urgent_progress {
+        let is_urgent =
+            self.leaders.has_urgent_progress || self.transfers.values().any(|is_ready| !is_ready);
+        if self.is_storing || now < self.store_at && !is_urgent {
             return;
         }
         self.store_at = now + STORE_INTERVAL;
-        let mut progress = self.leaders.unstored(&mut self.sender, false);
+        let mut progress = self.leaders.unstored(&mut self.sender);
+        self.release_transfers(&progress);
         if progress.is_empty() {
             return;
         }
@@ -412,24 +431,51 @@ impl Pusher {
         let context = Arc::clone(&self.context);
         self.jobs.push(Box::pin(async move {
             let stored = context.store_progress(progress.clone()).await;
+            if stored.len() < progress.len() {
+                context.runtime().sleep(interval::RETRY).await;
+            }
             progress.retain(|(key, ..)| stored.contains(key));
             Event::Stored(progress)
         }));
     }
 
-    /// Stores exactly what was acknowledged, so that a restart repeats nothing.
+    /// Lets the leader change for the paused partitions that are not among the `unstored` ones.
+    fn release_transfers(&self, unstored: &Progress) {
+        for key in self.transfers.keys() {
+            let is_stored = unstored
+                .binary_search_by_key(key, |(key, ..)| *key)
+                .is_err();
+            // Progress cannot be stored until the link has noticed the new leader epoch.
+            let is_outdated = |leader: &Leader| leader.replica.is_leader() && !leader.is_leading();
+            if is_stored && !self.leaders.get(*key).is_some_and(is_outdated) {
+                self.context.push.transfers.set_ready(*key);
+            }
+        }
+    }
+
+    /// Stores exactly what was sent, so that a restart repeats nothing.
     async fn store_finally(&mut self) {
         self.session = None;
         self.account();
         let runtime = self.context.runtime();
-        let deadline = runtime.mono() + COMMIT_TIMEOUT;
-        while self.context.link().is_some() && runtime.mono() < deadline {
-            let progress = self.leaders.unstored(&mut self.sender, true);
-            let count = progress.len();
-            if count == 0 || self.context.store_progress(progress).await.len() == count {
-                return;
+        let stored = async {
+            while self.context.link().is_some() {
+                let progress = self.leaders.unstored(&mut self.sender);
+                let count = progress.len();
+                if count == 0 || self.context.store_progress(progress).await.len() == count {
+                    return;
+                }
+                runtime.sleep(interval::RETRY).await;
             }
-            runtime.sleep(interval::RETRY).await;
+        };
+        if timeout(runtime, COMMIT_TIMEOUT, stored).await.is_none() {
+            runtime.mark("link.push-stop-not-stored");
+            warn!(
+                runtime,
+                "link {}: stopping without storing the progress, because the controller has not \
+                 committed it in time. The records of the last seconds will be sent again",
+                self.context.name
+            );
         }
     }
 

@@ -32,9 +32,29 @@ pub(super) struct TooLarge;
 
 /// Executes `read`. Returns `None` if the partition cannot be read now.
 pub(super) async fn read(router: &Router, read: &Read) -> Result<Option<ReadResult>, TooLarge> {
-    let Read {
-        key, plan, route, ..
-    } = read;
+    if read.plan.inherited.is_empty() {
+        return read_part(router, read, &read.plan).await;
+    }
+    let (mut plan, mut result) = (read.plan.clone(), ReadResult::default());
+    while plan.from < plan.end {
+        let part = read_part(router, read, &plan).await?;
+        let Some(part) = part.filter(|part| part.end > plan.from) else {
+            return Ok(None);
+        };
+        plan.from = part.end;
+        result.chunks.extend(part.chunks);
+        result.first_timestamp = result.first_timestamp.or(part.first_timestamp);
+    }
+    Ok(Some(result))
+}
+
+/// Reads about [`ReadPlan::bytes_max`] of `plan`.
+async fn read_part(
+    router: &Router,
+    read: &Read,
+    plan: &ReadPlan,
+) -> Result<Option<ReadResult>, TooLarge> {
+    let Read { key, route, .. } = read;
     let stored = router.read(*key, plan.from, plan.bytes_max as u32, Duration::ZERO);
     let records = match stored.await {
         Ok(stored) => {
@@ -92,11 +112,7 @@ fn divide(records: &Records, plan: &ReadPlan, route: &Route) -> ReadResult {
             (Some(key), count) => partition_for_key(key, count as usize),
             (None, count) => route.partition % count,
         };
-        if plan
-            .taken
-            .get(&index)
-            .is_none_or(|end| frame.offset >= *end)
-        {
+        if plan.includes(index, frame.offset) {
             let record = NewRecord {
                 timestamp: frame.timestamp,
                 key: frame.key,

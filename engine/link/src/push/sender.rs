@@ -1,7 +1,9 @@
 //! Decides what a push link reads and sends, without I/O.
 //!
-//! This file has the state and the local side, and `remote` the side of the other cluster.
+//! This file has the state and the local side, `remote` the side of the other cluster, and `progress`
+//! what passes from one leader to the next.
 
+mod progress;
 mod remote;
 #[cfg(test)]
 mod tests;
@@ -21,11 +23,26 @@ use super::target::Target;
 /// The bounds of one read, in stored bytes.
 const READ_BYTES: RangeInclusive<usize> = 8 << 10..=1 << 20;
 
-/// A partition of the remote topic to which a local topic is pushed.
+/// A partition of a local topic, and a partition of the remote topic to which that is pushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RemotePartition {
+pub(super) struct PartitionPair {
     pub(super) topic: TopicId,
-    pub(super) index: u32,
+    pub(super) local: u32,
+    pub(super) remote: u32,
+}
+
+impl PartitionPair {
+    fn new(source: TopicIdPartition, remote: u32) -> Self {
+        Self {
+            topic: source.topic,
+            local: source.partition,
+            remote,
+        }
+    }
+
+    fn source(self) -> TopicIdPartition {
+        TopicIdPartition::new(self.topic, self.local)
+    }
 }
 
 /// The memory that records may take.
@@ -56,15 +73,20 @@ pub(super) struct ReadResult {
 pub(super) struct Sender {
     sources: BTreeMap<TopicIdPartition, Source>,
     targets: BTreeMap<TopicId, Target>,
-    destinations: BTreeMap<RemotePartition, Destination>,
+    destinations: BTreeMap<PartitionPair, Destination>,
     /// The local partitions that may have something to read, in turn.
     ready: VecDeque<TopicIdPartition>,
-    /// By leader: the remote partitions that may have something to send, in turn.
-    scheduled: BTreeMap<i32, VecDeque<RemotePartition>>,
-    retries: BTreeSet<(Duration, RemotePartition)>,
-    /// For the partitions that have none. No partition has abandoned it, so its sequence starts at 0.
+    /// By leader: the destinations that may have something to send, in turn.
+    scheduled: BTreeMap<i32, VecDeque<PartitionPair>>,
+    retries: BTreeSet<(Duration, PartitionPair)>,
+    /// The other cluster's id; empty while it is unknown.
+    pub(super) remote_cluster_id: String,
+    /// For the destinations that have none. No destination has abandoned it.
     producer: Option<ProducerIdAndEpoch>,
-    awaiting_producer: BTreeSet<RemotePartition>,
+    /// The remote partitions for which a destination has taken `producer`. In all others, its sequence
+    /// starts at 0.
+    producer_partitions: BTreeSet<(TopicId, u32)>,
+    awaiting_producer: BTreeSet<PartitionPair>,
     /// When the remote metadata should be fetched.
     metadata_at: Option<Duration>,
     /// The last id of a source or an attempt.
@@ -96,16 +118,7 @@ impl Sender {
     pub(super) fn remove_source(&mut self, key: TopicIdPartition, now: Duration) {
         let source = self.sources.remove(&key).expect("the source was added");
         self.holder_count -= usize::from(source.held_len > 0);
-        for index in source.remote_partitions() {
-            let topic = key.topic;
-            self.update(
-                RemotePartition { topic, index },
-                now,
-                |destination, effects| {
-                    destination.remove_source(source.id, now, effects);
-                },
-            );
-        }
+        self.remove_destinations(pairs_of(key), now);
         if self.sources.range(all_of(key.topic)).next().is_none() {
             self.forget_topic(key.topic, now);
         }
@@ -115,7 +128,7 @@ impl Sender {
         self.sources.get(&key)
     }
 
-    /// For [`Source::pass_deleted`] and [`Source::progress`], on a source that was added.
+    /// For [`Source::pass_deleted`] and [`Source::advance`], on a source that was added.
     pub(super) fn source_mut(&mut self, key: TopicIdPartition) -> &mut Source {
         self.sources.get_mut(&key).expect("the source was added")
     }
@@ -161,17 +174,25 @@ impl Sender {
         let share = self.budget(window) / (self.holder_count + 1);
         let topic = key.topic;
         let partition_count = self.targets.get(&topic).map_or(0, Target::partition_count);
-        let source = self.sources.get_mut(&key)?;
+        let source = self
+            .sources
+            .get_mut(&key)
+            .filter(|source| !source.is_paused)?;
         let is_waiting = match source.awaits {
             Some(Awaited::Topic) => partition_count == 0,
             Some(Awaited::Partition(index)) => self
                 .destinations
-                .get(&RemotePartition { topic, index })
+                .get(&PartitionPair::new(key, index))
                 .is_some_and(|destination| destination.is_blocked),
             None => false,
         };
         if is_waiting || source.reading != Reading::Idle || source.held_len > share {
             return None;
+        }
+        if partition_count > 0 {
+            // In another cluster, the same producer id belongs to another client.
+            let inherited = &mut source.inherited;
+            inherited.retain(|_, stored| stored.remote_cluster_id == self.remote_cluster_id);
         }
         let bytes_max = (share / 2).clamp(*READ_BYTES.start(), *READ_BYTES.end());
         let plan = source.plan_read(end, bytes_max, partition_count, now)?;
@@ -198,6 +219,10 @@ impl Sender {
         let Some(result) = result else {
             return false;
         };
+        if !plan.inherited.is_empty() {
+            self.inherit(key, result.chunks, now);
+            return true;
+        }
         source.move_cursor(result.end);
         source.awaits = result.needs_topic.then_some(Awaited::Topic);
         if result.needs_topic {
@@ -226,7 +251,7 @@ impl Sender {
             return self.targets.get(&topic)?.problem.as_ref();
         }
         let problems = source.remote_partitions().filter_map(|index| {
-            let destination = self.destinations.get(&RemotePartition { topic, index })?;
+            let destination = self.destinations.get(&PartitionPair::new(key, index))?;
             Some(&destination.failure.as_ref()?.problem)
         });
         problems.max_by_key(|problem| problem.needs_operator)
@@ -260,10 +285,9 @@ impl Sender {
         chunk.is_suspect = stop.is_some_and(|stop| stop.offset == chunk.first);
         source.hold(index, &chunk);
         self.add_held(key, chunk.len());
-        let topic = key.topic;
-        let remote = RemotePartition { topic, index };
-        self.destinations.entry(remote).or_default();
-        self.update(remote, now, |destination, effects| {
+        let pair = PartitionPair::new(key, index);
+        self.destinations.entry(pair).or_default();
+        self.update(pair, now, |destination, effects| {
             destination.push(chunk, effects);
         });
     }
@@ -288,4 +312,8 @@ impl Sender {
 
 fn all_of(topic: TopicId) -> RangeInclusive<TopicIdPartition> {
     TopicIdPartition::new(topic, 0)..=TopicIdPartition::new(topic, u32::MAX)
+}
+
+fn pairs_of(source: TopicIdPartition) -> RangeInclusive<PartitionPair> {
+    PartitionPair::new(source, 0)..=PartitionPair::new(source, u32::MAX)
 }

@@ -248,17 +248,19 @@ impl Session {
         if !pipeline.has_room() || !delay.is_zero() {
             return Some(now + delay);
         }
-        let attempts = sender.next_request(id, pipeline.request_len_max.min(allowance), now);
+        let len_max = pipeline.request_len_max.min(allowance);
+        let (attempts, is_partial) = sender.next_request(id, len_max, now);
         if attempts.is_empty() {
             return None;
         }
         let chunks = attempts.iter().flat_map(|(_, attempt)| &attempt.chunks);
         let len = chunks.map(Chunk::len).sum();
-        let attempts =
-            Vec::from_iter(attempts.into_iter().map(|(remote, attempt)| {
-                (remote, self.remote_name(&names[&remote.topic]), attempt)
-            }));
-        self.broker(id).pipeline.on_encoding();
+        let attempts = Vec::from_iter(
+            attempts
+                .into_iter()
+                .map(|(pair, attempt)| (pair, self.remote_name(&names[&pair.topic]), attempt)),
+        );
+        self.broker(id).pipeline.on_encoding(len, is_partial);
         self.refresh_if_old(sender, now);
         let codec = self.codec;
         let encode = move || produce::encode(attempts, &mut Compressor::new(codec, None));
@@ -307,7 +309,7 @@ impl Session {
                 self.context.runtime().mark("link.push-outcome-unknown");
                 let outcome = Outcome::Unknown(produce::unreachable(&error));
                 for batch in request.batches {
-                    sender.complete(batch.remote, batch.attempt, outcome.clone(), now);
+                    sender.complete(batch.pair, batch.attempt, outcome.clone(), now);
                 }
                 return;
             }
@@ -317,19 +319,19 @@ impl Session {
             partitions.map(|partition| ((topic.name.as_str(), partition.index), partition))
         }));
         for batch in &request.batches {
-            let key = (batch.topic.as_str(), batch.remote.index.cast_signed());
+            let key = (batch.topic.as_str(), batch.pair.remote.cast_signed());
             let partition = partitions.get(&key).copied();
             if partition.is_some_and(produce::rejects_codec) {
                 self.replace_codec(request.codec);
             }
             if partition.is_some_and(produce::rejects_publisher) {
-                self.renamed.insert(batch.remote.topic);
+                self.renamed.insert(batch.pair.topic);
             }
             let outcome = produce::outcome(&batch.topic, partition);
             if outcome == Outcome::Acknowledged {
                 self.context.status.count_copied(0, batch.wire_len as u64);
             }
-            sender.complete(batch.remote, batch.attempt, outcome, now);
+            sender.complete(batch.pair, batch.attempt, outcome, now);
         }
     }
 

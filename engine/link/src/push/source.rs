@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::{Offset, PushProgress, plant};
+use highwater_types::{Offset, ProducerBatches, PushProgress, plant};
 
 use super::chunk::{Chunk, SourceId};
 
@@ -25,7 +25,10 @@ pub(super) struct Source {
     pub(super) read_end: Offset,
     /// By remote partition. One without an entry has nothing above `position`.
     ranges: BTreeMap<u32, SentRange>,
-    /// The remote partition count to which `ranges` and `stop` refer.
+    /// By remote partition: the batches of an earlier leader, until their records are read. No other
+    /// record is read before them.
+    pub(super) inherited: BTreeMap<u32, ProducerBatches>,
+    /// The remote partition count to which `ranges`, `inherited` and `stop` refer.
     partition_count: u32,
     pub(super) stop: Option<Stop>,
     pub(super) missed_count: u64,
@@ -36,6 +39,8 @@ pub(super) struct Source {
     pub(super) awaits: Option<Awaited>,
     /// Whether it is in the queue of partitions to be read.
     pub(super) is_ready: bool,
+    /// Whether it reads and sends nothing, so that its stored progress stays complete.
+    pub(super) is_paused: bool,
 }
 
 /// The records for one remote partition: those below `acknowledged` are acknowledged, and those from
@@ -83,8 +88,21 @@ pub(super) struct ReadPlan {
     pub(super) partition_count: u32,
     /// By remote partition: the records below this offset are omitted.
     pub(super) taken: BTreeMap<u32, Offset>,
+    /// By remote partition: the end of its inherited batches. If there are any, the read returns only
+    /// their records, and all of them.
+    pub(super) inherited: BTreeMap<u32, Offset>,
     /// The records below it were read before.
     pub(super) read_end: Offset,
+}
+
+impl ReadPlan {
+    /// Whether the read returns the record at `offset`, which is for `remote_partition`.
+    pub(super) fn includes(&self, remote_partition: u32, offset: Offset) -> bool {
+        let is_below = |ends: &BTreeMap<u32, Offset>| {
+            ends.get(&remote_partition).is_some_and(|end| offset < *end)
+        };
+        !is_below(&self.taken) && (self.inherited.is_empty() || is_below(&self.inherited))
+    }
 }
 
 /// Why a record was not skipped.
@@ -112,6 +130,7 @@ impl Source {
             cursor: position,
             read_end: progress_end(progress),
             ranges: ranges.collect(),
+            inherited: progress.unacknowledged.clone(),
             partition_count: progress.remote_partition_count,
             stop: None,
             missed_count: progress.missed_count,
@@ -120,6 +139,7 @@ impl Source {
             reading: Reading::Idle,
             awaits: None,
             is_ready: false,
+            is_paused: false,
         }
     }
 
@@ -164,9 +184,17 @@ impl Source {
             // The topic was created again, so what the earlier one has acknowledged is gone anyway.
             assert_eq!(self.position, self.cursor, "chunks outlive their topic");
             self.ranges.clear();
+            self.inherited.clear();
             self.stop = None;
         }
-        if partition_count != self.partition_count && partition_count > 0 {
+        self.inherited
+            .retain(|_, stored| batches_end(stored) > self.cursor);
+        let inherited = self.inherited.iter().filter(|_| partition_count > 0);
+        let inherited =
+            BTreeMap::from_iter(inherited.map(|(index, stored)| (*index, batches_end(stored))));
+        if let Some(last) = inherited.values().max() {
+            end = *last;
+        } else if partition_count != self.partition_count && partition_count > 0 {
             if self.ranges.is_empty() && self.stop.is_none() {
                 self.partition_count = partition_count;
             } else {
@@ -185,6 +213,7 @@ impl Source {
             bytes_max,
             partition_count: partition_count.min(self.partition_count),
             taken: taken.collect(),
+            inherited,
             read_end: self.read_end,
         })
     }
@@ -269,22 +298,30 @@ impl Source {
     }
 
     /// What to store, without `last_epoch`. While records flow, what is acknowledged above the position
-    /// is large and soon outdated, so it is included only if `is_final`.
-    pub(super) fn progress(&mut self, is_final: bool) -> PushProgress {
+    /// is large and soon outdated, so it is left out. `unacknowledged` has the batches in memory.
+    pub(super) fn progress(
+        &mut self,
+        mut unacknowledged: BTreeMap<u32, ProducerBatches>,
+    ) -> PushProgress {
         self.advance();
         let position = self.position;
         plant!("link-position-before-ack" => let position = self.cursor);
-        let is_interrupted = self.cursor < self.read_end || self.stop.is_some();
+        unacknowledged.extend(self.inherited.clone());
+        plant!("link-forgets-batches" => unacknowledged.clear());
+        let is_interrupted = self.is_paused
+            || self.cursor < self.read_end
+            || self.stop.is_some()
+            || !unacknowledged.is_empty();
         let acknowledged = self
             .ranges
             .iter()
             .map(|(index, range)| (*index, range.acknowledged))
-            .filter(|(_, end)| *end > position && (is_final || is_interrupted));
+            .filter(|(_, end)| *end > position && is_interrupted);
         PushProgress {
             position,
             last_epoch: None,
             acknowledged: acknowledged.collect(),
-            unacknowledged: BTreeMap::new(),
+            unacknowledged,
             remote_partition_count: self.partition_count,
             missed_count: self.missed_count,
             skipped_count: self.skipped_count,
@@ -314,5 +351,13 @@ impl Source {
 /// The offset after the last record that `progress` says anything about.
 pub(super) fn progress_end(progress: &PushProgress) -> Offset {
     let ends = progress.acknowledged.values().copied();
-    ends.fold(progress.position, Offset::max)
+    ends.chain(progress.unacknowledged.values().map(batches_end))
+        .fold(progress.position, Offset::max)
+}
+
+fn batches_end(stored: &ProducerBatches) -> Offset {
+    stored
+        .batches
+        .last()
+        .map_or(Offset::ZERO, |batch| batch.end)
 }

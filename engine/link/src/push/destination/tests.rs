@@ -5,7 +5,7 @@ use highwater_record::NewRecord;
 use highwater_types::{Offset, ProducerEpoch, ProducerId};
 
 use super::*;
-use crate::push::chunk::ChunkBuilder;
+use crate::push::chunk::{ChunkBuilder, SourceId};
 
 const SOURCE: SourceId = SourceId {
     partition: 0,
@@ -19,6 +19,18 @@ fn failure() -> Failure {
     }
 }
 
+fn chunk(offset: u64, value: &[u8]) -> Chunk {
+    let record = NewRecord {
+        timestamp: 0,
+        key: None,
+        value: Some(value),
+        headers: &[],
+    };
+    let mut builder = ChunkBuilder::default();
+    builder.push(Offset(offset), &record);
+    builder.finish(SOURCE)
+}
+
 /// A partition with one record, whose attempts end with an unknown outcome and then with `outcomes`,
 /// each at the given second.
 fn after(outcomes: &[(u64, Outcome)]) -> Destination {
@@ -29,15 +41,7 @@ fn after(outcomes: &[(u64, Outcome)]) -> Destination {
         }),
         ..Destination::default()
     };
-    let record = NewRecord {
-        timestamp: 0,
-        key: None,
-        value: None,
-        headers: &[],
-    };
-    let mut builder = ChunkBuilder::default();
-    builder.push(Offset(0), &record);
-    destination.push(builder.finish(SOURCE), &mut Vec::new());
+    destination.push(chunk(0, b"a"), &mut Vec::new());
     for (second, outcome) in [(0, Outcome::Unknown(failure()))].iter().chain(outcomes) {
         let now = Duration::from_secs(*second);
         let attempt = destination.next_attempt(*second, usize::MAX, now);
@@ -72,8 +76,23 @@ fn it_is_given_up_if_its_headers_are_rejected() {
 }
 
 #[test]
-fn it_is_not_resent_after_its_partition_has_moved_to_another_broker() {
+fn once_it_is_stored_its_producer_sends_no_other_batch() {
     let mut destination = after(&[]);
-    destination.remove_source(SOURCE, Duration::ZERO, &mut Vec::new());
+    destination.store("other").expect("it has a batch");
+    destination.next_attempt(1, usize::MAX, Duration::ZERO);
+    destination.complete(1, Outcome::Acknowledged, Duration::ZERO, &mut Vec::new());
     assert_eq!(kept(&destination), (false, false));
+}
+
+#[test]
+fn the_next_leader_resends_it_only_with_the_same_records() {
+    let stored = after(&[]).store("other").expect("it has a batch");
+    let logs = [
+        vec![chunk(0, b"a"), chunk(1, b"a")],
+        vec![chunk(0, b"b")],
+        vec![chunk(1, b"a")],
+        Vec::new(),
+    ];
+    let resent = logs.map(|log| Batch::inherited(&stored.batches[0], &mut log.into()).is_some());
+    assert_eq!(resent, [true, false, false, false]);
 }

@@ -1,12 +1,14 @@
 //! The sender's side of the other cluster: topics, requests and their outcomes.
 
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use highwater_protocol_admin::links::LinkProblem;
-use highwater_types::{ProducerIdAndEpoch, TopicId, TopicIdPartition};
+use highwater_types::{ProducerIdAndEpoch, TopicId, plant};
 use uuid::Uuid;
 
-use super::{RemotePartition, Sender, all_of};
+use super::{PartitionPair, Sender, all_of};
 use crate::push::chunk::Chunk;
 use crate::push::destination::{Attempt, Destination, Effect};
 use crate::push::outcome::{Failure, Outcome};
@@ -49,14 +51,14 @@ impl Sender {
             self.marks.push("link.push-topic-recreated");
             self.forget_topic(topic, now);
         }
-        let remotes = self.remote_partitions(topic);
+        let pairs = self.pairs(pairs_of_topic(topic));
         let target = self.targets.entry(topic).or_default();
-        let before = Vec::from_iter(remotes.iter().map(|remote| target.leader(remote.index)));
+        let before = Vec::from_iter(pairs.iter().map(|pair| target.leader(pair.remote)));
         let was_unknown = target.partition_count() == 0;
         target.update(id, leaders);
-        for (remote, before) in remotes.into_iter().zip(before) {
-            if self.leader(remote) != before {
-                self.update(remote, now, |destination, _| destination.retry_at = now);
+        for (pair, before) in pairs.into_iter().zip(before) {
+            if self.leader(pair) != before {
+                self.update(pair, now, |destination, _| destination.retry_at = now);
             }
         }
         if was_unknown {
@@ -83,8 +85,12 @@ impl Sender {
         is_due
     }
 
-    /// Forgets the producer and all topics, because the link now leads to another cluster.
-    pub(in crate::push) fn forget_cluster(&mut self, now: Duration) {
+    /// Records the cluster to which the link leads. Forgets the producer and the topics of an earlier one.
+    pub(in crate::push) fn set_cluster(&mut self, id: &str, now: Duration) {
+        if self.remote_cluster_id == id {
+            return;
+        }
+        id.clone_into(&mut self.remote_cluster_id);
         for topic in Vec::from_iter(self.topics()) {
             self.forget_topic(topic, now);
         }
@@ -100,10 +106,7 @@ impl Sender {
 
     /// Drops all that is held for the remote topic of `topic`. Its sources look it up again.
     pub(super) fn forget_topic(&mut self, topic: TopicId, now: Duration) {
-        for remote in self.remote_partitions(topic) {
-            self.update(remote, now, Destination::clear);
-            self.destinations.remove(&remote);
-        }
+        self.remove_destinations(pairs_of_topic(topic), now);
         self.targets.remove(&topic);
         for key in Vec::from_iter(self.sources.range(all_of(topic)).map(|(key, _)| *key)) {
             let source = self.source_mut(key);
@@ -113,15 +116,28 @@ impl Sender {
         }
     }
 
-    fn remote_partitions(&self, topic: TopicId) -> Vec<RemotePartition> {
-        let [first, last] = [0, u32::MAX].map(|index| RemotePartition { topic, index });
-        let of_topic = self.destinations.range(first..=last);
-        of_topic.map(|(remote, _)| *remote).collect()
+    pub(super) fn remove_destinations(
+        &mut self,
+        range: RangeInclusive<PartitionPair>,
+        now: Duration,
+    ) {
+        for pair in self.pairs(range) {
+            self.update(pair, now, Destination::clear);
+            self.destinations.remove(&pair);
+        }
     }
 
-    fn leader(&self, remote: RemotePartition) -> i32 {
-        let target = self.targets.get(&remote.topic);
-        target.map_or(NO_LEADER, |target| target.leader(remote.index))
+    /// The keys of the destinations in `range`.
+    pub(super) fn pairs(&self, range: RangeInclusive<PartitionPair>) -> Vec<PartitionPair> {
+        self.destinations
+            .range(range)
+            .map(|(pair, _)| *pair)
+            .collect()
+    }
+
+    fn leader(&self, pair: PartitionPair) -> i32 {
+        let target = self.targets.get(&pair.topic);
+        target.map_or(NO_LEADER, |target| target.leader(pair.remote))
     }
 }
 
@@ -135,8 +151,9 @@ impl Sender {
     /// Sets a producer that has never been used.
     pub(in crate::push) fn set_producer(&mut self, producer: ProducerIdAndEpoch, now: Duration) {
         self.producer = Some(producer);
-        for remote in std::mem::take(&mut self.awaiting_producer) {
-            self.schedule(remote, now);
+        self.producer_partitions.clear();
+        for pair in std::mem::take(&mut self.awaiting_producer) {
+            self.schedule(pair, now);
         }
     }
 
@@ -148,13 +165,10 @@ impl Sender {
     /// Ends the backoffs that have passed, and returns the brokers for which there may be a request.
     pub(in crate::push) fn poll(&mut self, now: Duration) -> Vec<i32> {
         while self.next_retry().is_some_and(|at| at <= now)
-            && let Some((_, remote)) = self.retries.pop_first()
+            && let Some((_, pair)) = self.retries.pop_first()
         {
-            self.update(remote, now, |destination, _| {
-                if destination.is_blocked
-                    && destination.waiting.is_empty()
-                    && !destination.has_records()
-                {
+            self.update(pair, now, |destination, _| {
+                if destination.is_blocked && !destination.is_awaited && !destination.has_records() {
                     destination.recover();
                 }
             });
@@ -171,51 +185,59 @@ impl Sender {
     }
 
     /// The batches of the next request to `broker`, which is connected: one or none for each
-    /// partition, and about `len_max` bytes before compression.
+    /// remote partition, and about `len_max` bytes before compression. Also returns whether a second
+    /// batch for a remote partition was left out.
     pub(in crate::push) fn next_request(
         &mut self,
         broker: i32,
         mut len_max: usize,
         now: Duration,
-    ) -> Vec<(RemotePartition, Attempt)> {
-        let mut request = Vec::new();
+    ) -> (Vec<(PartitionPair, Attempt)>, bool) {
+        let (mut request, mut included, mut left_out) = (Vec::new(), BTreeSet::new(), Vec::new());
         while len_max > 0
-            && let Some(remote) = self.next_scheduled(broker, now)
+            && let Some(pair) = self.next_scheduled(broker, now)
         {
-            let destination = self.destinations.get_mut(&remote).expect("it is scheduled");
+            let remote = (pair.topic, pair.remote);
+            if included.contains(&remote) {
+                left_out.push(pair);
+                continue;
+            }
+            let destination = self.destinations.get_mut(&pair).expect("it is scheduled");
             if destination.producer.is_none() && destination.has_records() {
-                destination.producer = self.producer;
-                if self.producer.is_none() {
-                    self.awaiting_producer.insert(remote);
+                plant!("link-shares-producer" => self.producer_partitions.clear());
+                if self.producer.is_none() || !self.producer_partitions.insert(remote) {
+                    self.awaiting_producer.insert(pair);
                     continue;
                 }
+                destination.producer = self.producer;
             }
             self.serial += 1;
             let id = self.serial;
-            let batch_len_max = len_max.min(self.targets[&remote.topic].batch_len_max);
-            let next = self.change(remote, now, |destination, _| {
+            let batch_len_max = len_max.min(self.targets[&pair.topic].batch_len_max);
+            let next = self.change(pair, now, |destination, _| {
                 destination.next_attempt(id, batch_len_max, now)
             });
             if let Some(attempt) = next.flatten() {
                 len_max = len_max.saturating_sub(attempt.chunks.iter().map(Chunk::len).sum());
-                request.push((remote, attempt));
+                included.insert(remote);
+                request.push((pair, attempt));
             }
         }
-        for (remote, _) in &request {
-            self.schedule(*remote, now);
+        for pair in left_out.iter().chain(request.iter().map(|(pair, _)| pair)) {
+            self.schedule(*pair, now);
         }
-        request
+        (request, !left_out.is_empty())
     }
 
     /// Records the outcome of the attempt `id`.
     pub(in crate::push) fn complete(
         &mut self,
-        remote: RemotePartition,
+        pair: PartitionPair,
         id: u64,
         outcome: Outcome,
         now: Duration,
     ) {
-        self.update(remote, now, |destination, effects| {
+        self.update(pair, now, |destination, effects| {
             destination.complete(id, outcome, now, effects);
         });
     }
@@ -227,8 +249,8 @@ impl Sender {
 
     /// Records that all connections were closed. Every partition is retried at once.
     pub(in crate::push) fn disconnect(&mut self, failure: &Failure, now: Duration) {
-        for remote in Vec::from_iter(self.destinations.keys().copied()) {
-            self.update(remote, now, |destination, effects| {
+        for pair in Vec::from_iter(self.destinations.keys().copied()) {
+            self.update(pair, now, |destination, effects| {
                 for id in Vec::from_iter(destination.in_flight()) {
                     destination.complete(id, Outcome::Unknown(failure.clone()), now, effects);
                 }
@@ -238,14 +260,6 @@ impl Sender {
         for target in self.targets.values_mut() {
             target.retry_at = now;
         }
-    }
-
-    /// Drops the records that are in no batch, before a shutdown. Returns whether any batch remains.
-    pub(in crate::push) fn drain(&mut self, now: Duration) -> bool {
-        for remote in Vec::from_iter(self.destinations.keys().copied()) {
-            self.update(remote, now, Destination::drop_queue);
-        }
-        self.destinations.values().any(Destination::has_records)
     }
 
     /// Why a broker for which there are records does not respond.
@@ -261,100 +275,95 @@ impl Sender {
         now: Duration,
         failure: impl Fn(Option<&Target>) -> Failure,
     ) {
-        while let Some(remote) = self.next_scheduled(broker, now) {
+        while let Some(pair) = self.next_scheduled(broker, now) {
             // Otherwise the outcome from its earlier leader schedules it again.
-            if self.destinations[&remote].in_flight().next().is_none() {
-                let failure = failure(self.targets.get(&remote.topic));
-                self.update(remote, now, |destination, effects| {
+            if self.destinations[&pair].in_flight().next().is_none() {
+                let failure = failure(self.targets.get(&pair.topic));
+                self.update(pair, now, |destination, effects| {
                     destination.fail(failure, now, effects);
                 });
             }
         }
     }
 
-    fn next_scheduled(&mut self, broker: i32, now: Duration) -> Option<RemotePartition> {
+    fn next_scheduled(&mut self, broker: i32, now: Duration) -> Option<PartitionPair> {
         loop {
             let queue = self.scheduled.get_mut(&broker)?;
-            let remote = queue.pop_front().expect("an empty queue is removed");
+            let pair = queue.pop_front().expect("an empty queue is removed");
             if queue.is_empty() {
                 self.scheduled.remove(&broker);
             }
-            if let Some(destination) = self.destinations.get_mut(&remote)
+            if let Some(destination) = self.destinations.get_mut(&pair)
                 && destination.scheduled_for == Some(broker)
             {
                 destination.scheduled_for = None;
-                if destination.has_work(now) {
-                    return Some(remote);
+                if destination.has_work(now) && !self.sources[&pair.source()].is_paused {
+                    return Some(pair);
                 }
             }
         }
     }
 
-    fn schedule(&mut self, remote: RemotePartition, now: Duration) {
-        let leader = self.leader(remote);
-        if let Some(destination) = self.destinations.get_mut(&remote)
+    pub(super) fn schedule(&mut self, pair: PartitionPair, now: Duration) {
+        let leader = self.leader(pair);
+        if let Some(destination) = self.destinations.get_mut(&pair)
             && destination.has_work(now)
             && destination.scheduled_for.replace(leader) != Some(leader)
         {
-            self.scheduled.entry(leader).or_default().push_back(remote);
+            self.scheduled.entry(leader).or_default().push_back(pair);
         }
     }
 
     /// [`Sender::change`], after which the partition is scheduled if it has work.
     pub(super) fn update(
         &mut self,
-        remote: RemotePartition,
+        pair: PartitionPair,
         now: Duration,
         change: impl FnOnce(&mut Destination, &mut Vec<Effect>),
     ) {
-        self.change(remote, now, change);
-        self.schedule(remote, now);
+        self.change(pair, now, change);
+        self.schedule(pair, now);
     }
 
     /// Runs `change` on the partition if it is known, and applies the effects.
     fn change<T>(
         &mut self,
-        remote: RemotePartition,
+        pair: PartitionPair,
         now: Duration,
         change: impl FnOnce(&mut Destination, &mut Vec<Effect>) -> T,
     ) -> Option<T> {
-        let destination = self.destinations.get_mut(&remote)?;
+        let destination = self.destinations.get_mut(&pair)?;
         let mut effects = Vec::new();
         self.blocked_len -= destination.blocked_len();
         let result = change(destination, &mut effects);
         destination.check();
         self.blocked_len += destination.blocked_len();
-        if !destination.is_blocked {
-            for partition in std::mem::take(&mut destination.waiting) {
-                self.wake(TopicIdPartition::new(remote.topic, partition));
-            }
+        if !destination.is_blocked && std::mem::take(&mut destination.is_awaited) {
+            self.wake(pair.source());
         }
         for effect in effects {
-            self.apply(remote, effect, now);
+            self.apply(pair, effect, now);
         }
         Some(result)
     }
 
-    fn apply(&mut self, remote: RemotePartition, effect: Effect, now: Duration) {
-        let RemotePartition { topic, index } = remote;
+    fn apply(&mut self, pair: PartitionPair, effect: Effect, now: Duration) {
+        let (topic, index) = (pair.topic, pair.remote);
         match effect {
             Effect::Acknowledged(chunk) => {
                 self.acknowledged_count += chunk.record_count as u64;
                 if let Some(source) = self.release_held(topic, chunk.source, chunk.len()) {
                     source.acknowledge(index, &chunk);
-                    self.wake(TopicIdPartition::new(topic, chunk.source.partition));
+                    self.wake(pair.source());
                 }
             }
-            Effect::Dropped(chunk) => self.on_dropped(remote, &chunk),
-            Effect::Stopped(id, stop) => {
+            Effect::Dropped(chunk) => self.on_dropped(pair, &chunk),
+            Effect::Stopped(stop) => {
                 self.marks.push("link.push-record-rejected");
-                let key = TopicIdPartition::new(topic, id.partition);
-                if let Some(source) = self.sources.get_mut(&key).filter(|found| found.id == id) {
-                    source.stop_at(Stop {
-                        remote_partition: index,
-                        ..stop
-                    });
-                }
+                self.source_mut(pair.source()).stop_at(Stop {
+                    remote_partition: index,
+                    ..stop
+                });
             }
             Effect::TooLarge(len) => {
                 let target = self.targets.entry(topic).or_default();
@@ -365,27 +374,30 @@ impl Sender {
                 self.producer.take_if(|current| *current == producer);
             }
             Effect::Failed => {
-                let retry_at = self.destinations[&remote].retry_at;
-                self.retries.insert((retry_at, remote));
+                let retry_at = self.destinations[&pair].retry_at;
+                self.retries.insert((retry_at, pair));
                 self.want_topic(topic, now);
             }
             Effect::Mark(event) => self.marks.push(event),
         }
     }
 
-    fn on_dropped(&mut self, remote: RemotePartition, chunk: &Chunk) {
-        let is_blocked = self.destinations[&remote].is_blocked;
-        let Some(source) = self.release_held(remote.topic, chunk.source, chunk.len()) else {
+    fn on_dropped(&mut self, pair: PartitionPair, chunk: &Chunk) {
+        let is_blocked = self.destinations[&pair].is_blocked;
+        let Some(source) = self.release_held(pair.topic, chunk.source, chunk.len()) else {
             return;
         };
-        source.rewind(remote.index, chunk);
-        let partition = chunk.source.partition;
+        source.rewind(pair.remote, chunk);
         if is_blocked {
-            source.awaits = Some(Awaited::Partition(remote.index));
-            let destination = self.destinations.entry(remote).or_default();
-            destination.waiting.insert(partition);
+            source.awaits = Some(Awaited::Partition(pair.remote));
+            self.destinations.entry(pair).or_default().is_awaited = true;
         } else {
-            self.wake(TopicIdPartition::new(remote.topic, partition));
+            self.wake(pair.source());
         }
     }
+}
+
+fn pairs_of_topic(topic: TopicId) -> RangeInclusive<PartitionPair> {
+    let (first, last) = all_of(topic).into_inner();
+    PartitionPair::new(first, 0)..=PartitionPair::new(last, u32::MAX)
 }

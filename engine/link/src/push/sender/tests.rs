@@ -2,6 +2,8 @@
 
 mod model;
 
+use std::time::Duration;
+
 use highwater_types::Offset;
 
 use self::model::{Faults, Model, PARTITION_COUNT, RECORD_COUNT, key};
@@ -31,12 +33,13 @@ fn lost_and_late_messages_repeat_no_record() {
 }
 
 #[test]
-fn rejections_restarts_and_added_partitions_repeat_no_record_either() {
+fn rejections_restarts_transfers_and_added_partitions_repeat_no_record_either() {
     for seed in SEEDS {
         let faults = Faults {
             loses_messages: true,
             rejects_records: true,
             restarts_cleanly: true,
+            transfers_leaders: true,
             adds_partitions: true,
             ..Faults::default()
         };
@@ -50,6 +53,7 @@ fn forgotten_producers_and_leader_changes_lose_no_record() {
         loses_messages: true,
         rejects_records: true,
         forgets_producers: true,
+        transfers_leaders: true,
         changes_leaders: true,
         ..Faults::default()
     };
@@ -74,6 +78,19 @@ fn a_rejected_record_stops_only_its_partition_until_the_topic_accepts_it() {
 }
 
 #[test]
+fn batches_are_not_resent_with_the_producer_of_another_cluster() {
+    for (cluster, is_resent) in [("", true), ("another", false)] {
+        let mut model = Model::new(1, Faults::default());
+        model.run_until(|model| model.in_flight_max > 0);
+        model.restart();
+        model.sender.set_cluster(cluster, Duration::ZERO);
+        model.run_to_end();
+        let marks = &model.sender.marks;
+        assert_eq!(marks.contains(&"link.push-batch-inherited"), is_resent);
+    }
+}
+
+#[test]
 fn a_partition_that_accepts_nothing_holds_no_memory() {
     let mut model = Model::new(1, Faults::default());
     model.is_read_only = true;
@@ -89,7 +106,8 @@ fn up_to_five_batches_are_in_flight_and_their_sequence_numbers_wrap() {
     model.first_sequence = i32::MAX - 10;
     model.run_to_end();
     model.assert_complete_and_ordered();
-    assert_eq!((model.in_flight_max, model.producer_count), (5, 1));
+    assert_eq!(model.in_flight_max, 5);
+    assert_eq!(model.sender.marks, [""; 0]);
 }
 
 #[test]

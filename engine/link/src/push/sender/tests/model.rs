@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::push::chunk::ChunkBuilder;
 use crate::push::destination::Attempt;
 use crate::push::outcome::{Cause, Failure, Outcome};
-use crate::push::sender::{ReadResult, RemotePartition, Sender, Window};
+use crate::push::sender::{PartitionPair, ReadResult, Sender, Window};
 use crate::push::source::ReadPlan;
 
 pub(super) const PARTITION_COUNT: usize = 3;
@@ -37,6 +37,8 @@ pub(super) struct Faults {
     pub(super) restarts_cleanly: bool,
     pub(super) adds_partitions: bool,
     pub(super) forgets_producers: bool,
+    pub(super) transfers_leaders: bool,
+    /// The next leader continues from the last stored progress, however old that is.
     pub(super) changes_leaders: bool,
 }
 
@@ -51,9 +53,9 @@ pub(super) struct Model {
     pub(super) sender: Sender,
     stored: [PushProgress; PARTITION_COUNT],
     reads: VecDeque<ReadPlan>,
-    requests: VecDeque<(RemotePartition, Attempt)>,
-    late_requests: Vec<(RemotePartition, Attempt)>,
-    responses: Vec<(RemotePartition, u64, Outcome)>,
+    requests: VecDeque<(PartitionPair, Attempt)>,
+    late_requests: Vec<(PartitionPair, Attempt)>,
+    responses: Vec<(PartitionPair, u64, Outcome)>,
     remote_count: usize,
     /// By remote partition and producer: the first sequence number and size of its last five batches.
     producers: BTreeMap<(u32, ProducerId), VecDeque<(i32, usize)>>,
@@ -121,6 +123,19 @@ impl Model {
         self.run_until(|model| model.positions() == [Offset(RECORD_COUNT); PARTITION_COUNT]);
     }
 
+    /// A clean restart that waits for no response.
+    pub(super) fn restart(&mut self) {
+        self.sender.drain();
+        let stored = Vec::from_iter(partitions().map(|index| self.progress(index)));
+        self.late_requests.extend(self.requests.drain(..));
+        self.responses.clear();
+        self.sender = Sender::default();
+        self.reads.clear();
+        for (partition, progress) in (0..).zip(&stored) {
+            self.sender.add_source(key(partition), progress);
+        }
+    }
+
     pub(super) fn end_faults(&mut self) {
         self.faults = Faults {
             rejects_records: self.faults.rejects_records,
@@ -129,7 +144,7 @@ impl Model {
     }
 
     pub(super) fn positions(&mut self) -> [Offset; PARTITION_COUNT] {
-        std::array::from_fn(|index| self.progress(index as u32, false).position)
+        std::array::from_fn(|index| self.progress(index as u32).position)
     }
 
     pub(super) fn repeat_count(&self) -> usize {
@@ -178,8 +193,8 @@ impl Model {
             9..13 => self.deliver(),
             13..17 if !self.responses.is_empty() => {
                 let index = self.below(2) as usize % self.responses.len();
-                let (remote, id, outcome) = self.responses.remove(index);
-                self.sender.complete(remote, id, outcome, self.now);
+                let (pair, id, outcome) = self.responses.remove(index);
+                self.sender.complete(pair, id, outcome, self.now);
             }
             17 => self.tick(),
             18 | 19 => self.inject_fault(),
@@ -189,8 +204,8 @@ impl Model {
     }
 
     /// The progress of `partition`, which must claim no record that the remote topic lacks.
-    fn progress(&mut self, partition: u32, is_final: bool) -> PushProgress {
-        let progress = self.sender.source_mut(key(partition)).progress(is_final);
+    fn progress(&mut self, partition: u32) -> PushProgress {
+        let progress = self.sender.progress(key(partition));
         let checked = self.stored[partition as usize].position.0;
         for record in (checked..progress.position.0).map(|offset| (partition, Offset(offset))) {
             let is_done = self.appended_set.contains(&record) || self.rejected.contains(&record);
@@ -202,7 +217,7 @@ impl Model {
     fn tick(&mut self) {
         for partition in partitions() {
             self.sender.wake(key(partition));
-            self.stored[partition as usize] = self.progress(partition, false);
+            self.stored[partition as usize] = self.progress(partition);
             let stop = self.sender.sources[&key(partition)].stop.as_ref();
             if let Some(offset) = stop.map(|stop| stop.offset)
                 && self.faults.rejects_records
@@ -217,7 +232,10 @@ impl Model {
 
     fn read(&mut self) {
         if let Some(plan) = self.reads.pop_front() {
-            let end = plan.end.min(plan.from.plus(1 + self.below(30)));
+            let mut end = plan.end;
+            if plan.inherited.is_empty() {
+                end = end.min(plan.from.plus(1 + self.below(30)));
+            }
             let result = Some(read(&plan, end));
             let key = key(plan.source.partition);
             self.sender.finish_read(key, &plan, result, self.now);
@@ -252,7 +270,7 @@ impl Model {
         for broker in self.sender.poll(self.now) {
             let len_max = 1 + self.below(300) as usize;
             self.requests
-                .extend(self.sender.next_request(broker, len_max, self.now));
+                .extend(self.sender.next_request(broker, len_max, self.now).0);
         }
         let destinations = self.sender.destinations.values();
         let counts = destinations.map(|destination| destination.in_flight().count());
@@ -260,18 +278,18 @@ impl Model {
     }
 
     fn deliver(&mut self) {
-        let Some((remote, attempt)) = self.requests.pop_front() else {
+        let Some((pair, attempt)) = self.requests.pop_front() else {
             return;
         };
         let outcome = match self.below(30) {
             0 if self.faults.loses_messages => Outcome::NotAppended(failure()),
             1 if self.faults.loses_messages => {
-                self.append(remote.index, &attempt);
+                self.append(pair.remote, &attempt);
                 Outcome::Unknown(failure())
             }
-            _ => self.append(remote.index, &attempt),
+            _ => self.append(pair.remote, &attempt),
         };
-        self.responses.push((remote, attempt.id, outcome));
+        self.responses.push((pair, attempt.id, outcome));
     }
 
     /// Like Kafka, validates the records before the sequence number.
@@ -323,8 +341,8 @@ impl Model {
             }
             3..10 if !self.late_requests.is_empty() => {
                 let index = self.below(self.late_requests.len() as u64) as usize;
-                let (remote, attempt) = self.late_requests.remove(index);
-                self.append(remote.index, &attempt);
+                let (pair, attempt) = self.late_requests.remove(index);
+                self.append(pair.remote, &attempt);
             }
             10 if faults.loses_messages => self.sender.fail_broker(BROKER, &failure(), self.now),
             11 if faults.forgets_producers => self.producers.clear(),
@@ -335,13 +353,18 @@ impl Model {
                 self.sender
                     .add_source(key(partition), &self.stored[partition as usize]);
             }
-            14 | 15 if faults.restarts_cleanly && !self.sender.drain(self.now) => {
-                let stored = Vec::from_iter(partitions().map(|index| self.progress(index, true)));
-                self.sender = Sender::default();
-                self.reads.clear();
-                for (partition, progress) in (0..).zip(&stored) {
-                    self.sender.add_source(key(partition), progress);
+            14 | 15 if faults.restarts_cleanly => self.restart(),
+            16..19 if faults.transfers_leaders => {
+                let partition = self.below(PARTITION_COUNT as u64) as u32;
+                self.sender.set_paused(key(partition), true, self.now);
+                let progress = self.progress(partition);
+                if self.below(3) == 0 {
+                    self.sender.set_paused(key(partition), false, self.now);
+                } else {
+                    self.sender.remove_source(key(partition), self.now);
+                    self.sender.add_source(key(partition), &progress);
                 }
+                self.stored[partition as usize] = progress;
             }
             _ => {}
         }
@@ -360,7 +383,7 @@ fn read(plan: &ReadPlan, end: Offset) -> ReadResult {
     let mut builders = BTreeMap::<u32, ChunkBuilder>::new();
     for offset in plan.from.0..end.0 {
         let index = (offset % KEY_COUNT) as u32 % plan.partition_count;
-        if plan.taken.get(&index).is_none_or(|end| offset >= end.0) {
+        if plan.includes(index, Offset(offset)) {
             let record = NewRecord {
                 timestamp: 0,
                 key: None,
