@@ -104,9 +104,12 @@ pub enum Exemption {
     UnansweredShareFetch,
     /// The owner of a record could not acknowledge it, and the leader may have discarded its locks.
     ShareLocksDiscarded,
-    /// A push link repeats a record after a crash or a leader change in its topic, or after a
-    /// shutdown that timed out waiting for the other cluster.
+    /// A push link repeats a record after a crash or a failover of its partition, or after a stop or
+    /// a planned leader change that timed out.
     LinkFailedOver,
+    /// A push link repeats a record, because a part of an unacknowledged batch was deleted before the
+    /// next leader could resend it.
+    LinkBatchDeleted,
     /// A push link repeats a record, and the other cluster expires producers within seconds.
     LinkProducerExpired,
     /// A mirrored partition has stopped after its source may have lost records, and the two final
@@ -134,6 +137,7 @@ impl Exemption {
                 | Self::LaggingRead
                 | Self::LateGroupRequest
                 | Self::LateRequest
+                | Self::LinkBatchDeleted
                 | Self::LogStartReverted
                 | Self::QuorumDiskLost
                 | Self::SessionBrokerFault
@@ -191,6 +195,7 @@ impl Exemption {
             Self::UnansweredShareFetch => "unanswered-share-fetch",
             Self::ShareLocksDiscarded => "share-locks-discarded",
             Self::LinkFailedOver => "link-failed-over",
+            Self::LinkBatchDeleted => "link-batch-deleted",
             Self::LinkProducerExpired => "link-producer-expired",
             Self::LinkSourceCut => "link-source-cut",
         }

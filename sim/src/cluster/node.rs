@@ -1,6 +1,6 @@
 //! A simulated broker machine: its disk, network endpoint, process and power state.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
@@ -75,8 +75,8 @@ struct Inner {
     final_metadata: Lock<Option<(u64, Arc<MetadataState>)>>,
     stop: Lock<Stop>,
     last_stop: Lock<Option<(u64, Duration)>>,
-    /// See [`Node::clean_shutdown_time`].
-    clean_shutdowns: Lock<BTreeMap<u64, Duration>>,
+    /// See [`Node::has_stopped_cleanly`].
+    clean_shutdowns: Lock<BTreeSet<u64>>,
     machine: Lock<Option<Machine>>,
 }
 
@@ -450,17 +450,14 @@ impl Node {
 
     /// Records that the process has completed a clean shutdown.
     pub(super) fn note_clean_shutdown(&self) {
-        if let Some((incarnation, requested)) = self.last_stop().filter(|_| self.is_running()) {
-            self.inner
-                .clean_shutdowns
-                .lock()
-                .insert(incarnation, exec::now() - requested);
+        if let Some((incarnation, _)) = self.last_stop().filter(|_| self.is_running()) {
+            self.inner.clean_shutdowns.lock().insert(incarnation);
         }
     }
 
-    /// How long the clean shutdown of `incarnation` took, if it had one.
-    pub fn clean_shutdown_time(&self, incarnation: u64) -> Option<Duration> {
-        self.inner.clean_shutdowns.lock().get(&incarnation).copied()
+    /// Whether `incarnation` has ended with a clean shutdown.
+    pub fn has_stopped_cleanly(&self, incarnation: u64) -> bool {
+        self.inner.clean_shutdowns.lock().contains(&incarnation)
     }
 
     /// Requests a clean shutdown.

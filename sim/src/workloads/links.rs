@@ -27,6 +27,7 @@ pub(super) use plan::LinksPlan;
 impl Workload for LinksPlan {
     fn coverage() -> &'static [&'static str] {
         &[
+            "link.push-batch-inherited",
             "link.push-outcome-unknown",
             "workload.link-group-offset-copied",
             "workload.link-loop-ended",

@@ -1,7 +1,7 @@
 //! Every record that a cluster has committed, including those that it has deleted since.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,12 +15,17 @@ use super::pair::Pair;
 use crate::cluster::{Cursor, Node, read_batches};
 use crate::exec;
 use crate::history::{Failure, ReadRecord};
+use crate::plan::{Action, Fault};
 use crate::run::{Phase, Run};
 
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// A clean shutdown that takes longer may have timed out waiting for acknowledgements or for the disk.
-const SHUTDOWN_TIME_MAX: Duration = Duration::from_millis(3_900);
+/// A leader change this soon after a fault may be a failover.
+const FAULT_TIME: Duration = Duration::from_secs(3);
+
+/// The events after which a stop or a planned leader change is a failover: it could not wait for the
+/// progress of the links any longer.
+const TIMEOUT_MARKS: [&str; 2] = ["link.push-stop-not-stored", "transfer.overdue"];
 
 /// A link may always hold one batch or response, beyond its share of the memory.
 const MEMORY_MARGIN: usize = 1 << 20;
@@ -46,18 +51,24 @@ pub(super) struct CommittedLog {
     pub end: i64,
     /// The highest log end offset.
     pub appended_end: i64,
-    /// The log end offset after the last crash or leader change.
+    /// The log end offset after the last crash or failover.
     pub failover_end: i64,
-    /// When a broker last began to follow after it had led.
-    pub deposed_at: Option<Duration>,
-    /// The brokers that led when they were last seen.
-    leading: BTreeSet<u8>,
-    /// The incarnation and the epoch of the last leader.
-    leader: Option<(u64, u32)>,
+    /// The log end offset after the last clean restart or planned leader change.
+    pub transfer_end: i64,
+    leader: Option<Leader>,
     /// The offsets of each producer's open transaction.
     open: BTreeMap<ProducerId, Vec<i64>>,
     /// The read position in each replica, with the incarnation that it belongs to.
     cursors: BTreeMap<u8, (u64, Cursor)>,
+}
+
+/// The last leader of a partition.
+struct Leader {
+    incarnation: u64,
+    epoch: u32,
+    seen_at: Duration,
+    /// The count of [`TIMEOUT_MARKS`] when it was first seen.
+    timeout_count: u64,
 }
 
 /// What is stored at one offset.
@@ -67,7 +78,6 @@ pub(super) struct Entry {
     pub kind: Kind,
     pub has_producer: bool,
     pub has_append_time: bool,
-    pub committed_at: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +128,22 @@ fn check_memory(run: &Run) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Whether `new` has followed `old` after a clean stop or by a planned leader change, for certain.
+fn is_planned(run: &Run, old: &Leader, new: &Leader) -> bool {
+    let has_only_stops = run.plan.steps.iter().all(|step| match &step.action {
+        Action::Machine { fault, .. } => matches!(fault, Fault::Stop { .. }),
+        action => matches!(action, Action::Roll { .. }),
+    });
+    let mut ended = old.incarnation..new.incarnation;
+    let was_restarted_cleanly = run.cluster.is_single_node()
+        && !ended.is_empty()
+        && ended.all(|incarnation| run.cluster.node(1).has_stopped_cleanly(incarnation));
+    let since = old.seen_at.saturating_sub(FAULT_TIME);
+    let is_undisturbed = run.faults.disturbed_since(&run.cluster, since).is_empty();
+    old.timeout_count == new.timeout_count
+        && (has_only_stops || was_restarted_cleanly || is_undisturbed)
+}
+
 impl Ledger {
     fn update(&mut self, run: &Run) {
         for (node, broker) in run.cluster.brokers() {
@@ -131,7 +157,7 @@ impl Ledger {
                     self.logs
                         .entry(replica.key())
                         .or_insert_with(new)
-                        .update(node, replica);
+                        .update(run, node, replica);
                 }
             }
         }
@@ -159,15 +185,12 @@ impl CommittedLog {
             .filter(|entry| entry.kind == Kind::Committed)
     }
 
-    fn update(&mut self, node: &Node, replica: &Partition) {
+    fn update(&mut self, run: &Run, node: &Node, replica: &Partition) {
         let (offsets, incarnation) = (replica.offsets(), node.incarnation());
         self.start = self.start.max(offsets.start.wire());
         self.appended_end = self.appended_end.max(offsets.end.wire());
         if replica.is_leader() {
-            self.leading.insert(node.number());
-            self.note_leader(node, replica.epoch().0);
-        } else if self.leading.remove(&node.number()) && node.plan().brokers > 1 {
-            self.deposed_at = Some(exec::now());
+            self.note_leader(run, node, replica.epoch().0);
         }
         if offsets.high_watermark.wire() <= self.end {
             return;
@@ -201,26 +224,24 @@ impl CommittedLog {
         self.cursors.insert(node.number(), (incarnation, cursor));
     }
 
-    fn note_leader(&mut self, node: &Node, epoch: u32) {
-        let incarnation = node.incarnation();
-        let is_clean = |ended| {
-            node.clean_shutdown_time(ended)
-                .is_some_and(|time| time <= SHUTDOWN_TIME_MAX)
+    fn note_leader(&mut self, run: &Run, node: &Node, epoch: u32) {
+        let new = Leader {
+            incarnation: node.incarnation(),
+            epoch,
+            seen_at: exec::now(),
+            timeout_count: TIMEOUT_MARKS.iter().map(|mark| run.marks.count(mark)).sum(),
         };
-        let was_restarted_cleanly = match self.leader {
+        match &mut self.leader {
+            Some(old) if old.epoch > epoch => return,
             // A single node keeps its epochs if it restarts with a full disk.
-            Some(known) if known == (incarnation, epoch) || known.1 > epoch => return,
-            Some((before, _)) => {
-                node.plan().brokers == 1
-                    && before < incarnation
-                    && (before..incarnation).all(is_clean)
+            Some(old) if (old.incarnation, old.epoch) == (new.incarnation, epoch) => {
+                old.seen_at = new.seen_at;
+                return;
             }
-            None => false,
-        };
-        if !was_restarted_cleanly {
-            self.failover_end = self.appended_end;
+            Some(old) if is_planned(run, old, &new) => self.transfer_end = self.appended_end,
+            _ => self.failover_end = self.appended_end,
         }
-        self.leader = Some((incarnation, epoch));
+        self.leader = Some(new);
     }
 
     fn add(&mut self, batch: &StoredBatch<'_>) {
@@ -274,7 +295,6 @@ impl CommittedLog {
                     kind,
                     has_producer: producer.is_some(),
                     has_append_time: frame.flags.has(Flags::APPEND_TIME),
-                    committed_at: exec::now(),
                 },
             );
         }

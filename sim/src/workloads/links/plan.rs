@@ -151,6 +151,8 @@ pub(super) enum LinkStep {
     ChangeSetting,
     /// Writes a record that the destination of a push link rejects.
     Oversized,
+    /// Moves the leaders of `orders` at the source, by a reassignment and a preferred election.
+    MoveLeaders,
 }
 
 impl std::ops::Deref for LinksPlan {
@@ -239,6 +241,7 @@ impl LinksPlan {
             (LinkStep::DeleteRecords, 400, 4),
             (LinkStep::ChangeSetting, 400 * u32::from(is_pull), 2),
             (LinkStep::AddRemotePartition, 250 * u32::from(!is_pull), 2),
+            (LinkStep::MoveLeaders, 700 * u32::from(!is_pull), 4),
             (LinkStep::Oversized, 400 * u32::from(is_push), 3),
         ] {
             if chance(rng, permille) {
@@ -310,6 +313,10 @@ impl WorkloadPlan for LinksPlan {
         // A crash of the pushing cluster would excuse every repeat before it.
         if chance(rng, if links.is_pull() { 200 } else { 550 }) {
             plan.steps.clear();
+            if plan.brokers > 1 && chance(rng, 600) {
+                let down = pick_ms(rng, 10, 1_500);
+                plan.add_step(plan.draw_time(Duration::ZERO, rng), Action::Roll { down });
+            }
             for _ in 0..pick(rng, 0, 3) * u64::from(plan.brokers == 1) {
                 let (target, fault) = (
                     Target::Node(1),

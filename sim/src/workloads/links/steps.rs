@@ -5,13 +5,17 @@ use std::time::Duration;
 
 use highwater_sim_runtime::SimNet;
 use highwater_testbed::ClientError;
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    AlterPartitionReassignmentsRequest, BrokerId, CreatePartitionsRequest, DeleteRecordsRequest,
+    DeleteTopicsRequest, ElectLeadersRequest,
 };
 
 use super::operator;
@@ -195,8 +199,41 @@ async fn change(
             .await
         }
         LinkStep::Oversized => writer.write_oversized().await,
+        LinkStep::MoveLeaders => move_leaders(source).await,
         _ => Ok(()),
     }
+}
+
+/// An election that fails for some partitions is not repeated.
+async fn move_leaders(run: &Rc<Run>) -> Result<(), Failure> {
+    let state = metadata_of(run);
+    let partitions = state
+        .topic(ORDERS)
+        .into_iter()
+        .flat_map(|topic| &topic.partitions);
+    let rotated = (0..).zip(partitions).map(|(index, partition)| {
+        let mut replicas =
+            Vec::from_iter(partition.replicas.iter().map(|id| BrokerId(id.0 as i32)));
+        replicas.rotate_left(1);
+        ReassignablePartition::default()
+            .with_partition_index(index)
+            .with_replicas(Some(replicas))
+    });
+    let topic = ReassignableTopic::default()
+        .with_name(wire::topic(ORDERS))
+        .with_partitions(rotated.collect());
+    let reassign = AlterPartitionReassignmentsRequest::default()
+        .with_timeout_ms(2_000)
+        .with_topics(vec![topic]);
+    let elect = ElectLeadersRequest::default()
+        .with_topic_partitions(None)
+        .with_timeout_ms(2_000);
+    let mut client = DirectClient::new(run, NAME);
+    persist(run, NAME, async || -> Result<(), ClientError> {
+        client.route.call_any(0, &reassign).await?;
+        client.route.call_any(2, &elect).await.map(drop)
+    })
+    .await
 }
 
 async fn add_partition(run: &Rc<Run>, name: &str) -> Result<(), Failure> {

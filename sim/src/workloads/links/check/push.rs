@@ -32,9 +32,6 @@ const COUNTS: &str = "link counts: missed and skipped records are counted exactl
 /// The time in which a link that has caught up stores its positions.
 const STORE_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long a link may take to notice that its broker has lost a partition.
-const NOTICE_TIME: Duration = Duration::from_millis(300);
-
 /// A record at the destination.
 struct Arrival {
     partition: i32,
@@ -54,8 +51,6 @@ struct Pushed<'a> {
     /// By partition of the destination, and then in its order.
     arrivals: Vec<Arrival>,
     remote_partition_count: i32,
-    /// When a broker last lost any partition of the topic.
-    deposed_at: Option<Duration>,
     /// The values of [`ORIGIN`] and [`PATH`].
     origin: String,
     path: String,
@@ -94,12 +89,6 @@ pub(super) async fn check(
                 .remove(&(remote_topic.clone(), origin.clone()))
                 .unwrap_or_default(),
             remote_partition_count: partition_count(destination, &remote_topic),
-            deposed_at: ledger
-                .logs
-                .values()
-                .filter(|log| log.topic == topic)
-                .filter_map(|log| log.deposed_at)
-                .max(),
             origin,
             path: format!("{remote_topic}:{cluster_id}"),
         };
@@ -310,14 +299,27 @@ impl Pushed<'_> {
 
     fn check_repeats(&self, copies: &BTreeMap<i64, Vec<i32>>) -> Result<(), Failure> {
         let exemptions = &self.pair.here.exemptions;
+        let is_changed = self.log.start > 0
+            && (self.pair.linking())
+                .any(|run| run.marks.count("link.push-inherited-batch-changed") > 0);
         for (offset, partitions) in copies.iter().filter(|(_, partitions)| partitions.len() > 1) {
-            if !exemptions.excuses(Exemption::LinkFailedOver, self.precedes_failover(*offset))
-                && !exemptions.excuses(
+            let causes = [
+                (Exemption::LinkFailedOver, *offset < self.log.failover_end),
+                (
+                    Exemption::LinkBatchDeleted,
+                    is_changed && *offset < self.log.transfer_end,
+                ),
+                (
                     Exemption::LinkProducerExpired,
                     self.pair.plan.expires_producers,
-                )
+                ),
+            ];
+            if !causes
+                .into_iter()
+                .any(|(exemption, applies)| exemptions.excuses(exemption, applies))
             {
-                let property = "pushed once: a record repeats only after a crash or a leader change at the source";
+                let property =
+                    "pushed once: a record repeats only after a crash or a failover at the source";
                 let what = format!(
                     "offset {offset} of {} arrived {} times",
                     self.name,
@@ -327,16 +329,6 @@ impl Pushed<'_> {
             }
         }
         Ok(())
-    }
-
-    /// A batch has records of several partitions of a topic, and is given up when one of them moves.
-    fn precedes_failover(&self, offset: i64) -> bool {
-        self.log.entries.get(&offset).is_none_or(|entry| {
-            offset < self.log.failover_end
-                || self
-                    .deposed_at
-                    .is_some_and(|at| entry.committed_at <= at + NOTICE_TIME)
-        })
     }
 
     fn check_losses(
@@ -365,8 +357,8 @@ impl Pushed<'_> {
         }
         count_judged(self.pair, copies.len(), deleted);
         let (missed, skipped) = (reported.missed_count, reported.skipped_count);
-        // A new leader cannot know what has arrived since the stored position.
-        let is_known = |offset: &&i64| !self.precedes_failover(**offset);
+        // A new leader counts all deleted offsets above the stored position.
+        let is_known = |offset: &&i64| **offset >= self.log.failover_end.max(self.log.transfer_end);
         let missed_max = start as u64
             - copies
                 .range(..start)
