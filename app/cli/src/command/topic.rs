@@ -251,10 +251,13 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         });
         partitions.push(output::extended(partition, more));
     }
+    let is_highwater = configs.iter().any(|config| config.name == "durability");
+    let link = is_highwater.then(|| mirroring_link(client, name)).flatten();
     let mut json = json!({
         "name": topic.name,
         "id": shown_id(topic.id),
         "internal": topic.internal,
+        "mirrored_by": link,
         "size_bytes": sizes.of_topic(&topic),
         "partitions": partitions,
         "configs": configs,
@@ -290,6 +293,9 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
     }
     let size = shown_size(sizes.of_topic(&topic));
     let mut text = format!("{}  id {}  size {size}\n", topic.name, shown_id(topic.id));
+    if let Some(link) = link {
+        text += &format!("read-only: mirrored by the link {link}\n");
+    }
     text.push_str(&output::table(&header, &rows));
     let rows = setting_rows(&configs);
     if !rows.is_empty() {
@@ -297,6 +303,15 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         text.push_str(&output::table(&["setting", "value", "set by"], &rows));
     }
     Ok((json, text))
+}
+
+/// The pull link that mirrors the topic `name`. `None` also if the user may not describe links.
+fn mirroring_link(client: &mut Client, name: &str) -> Option<String> {
+    let mut links = client.links().ok()?.into_iter();
+    let link = links.find(|link| {
+        !link.definition.is_push() && link.partitions().any(|partition| partition.topic == name)
+    })?;
+    Some(link.definition.name)
 }
 
 /// Whether the `cleanup.policy` of the topic `name` includes `policy`. Returns true if the ACLs hide
