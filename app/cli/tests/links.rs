@@ -94,9 +94,14 @@ fn a_pulled_topic_is_read_only_until_it_is_promoted() {
     node.fails(&format!("{add} --replace"), 2, "deleted here too");
     node.fails("link promote l --force", 2, "t-0: copied up to offset 3");
     node.fails("topic alter t -p 2", 1, "link");
+    assert!(
+        node.ok("topic describe t")
+            .contains("mirrored by the link l")
+    );
 
     assert!(!node.ok("link status l").contains("No groups"));
     assert!(node.ok("link promote l").contains("1 topic writable"));
+    assert!(!node.ok("topic describe t").contains("mirrored"));
     node.produce("t", "d\n");
     assert_eq!(node.ok("consume t -g billing -n 2"), "c\nd\n");
     assert_eq!(node.ok("link status -o json").trim(), "[]");
@@ -112,6 +117,15 @@ fn a_pull_link_without_groups_says_so_and_its_promotion_announces_itself() {
     node.await_status("the records", |link| link["partitions"][0]["position"] == 3);
     assert!(node.ok("link status l").contains("No groups are selected"));
     node.fails("link promote l", 0, "may still complete");
+}
+
+#[test]
+fn pulling_the_mqtt_topic_by_name_needs_a_confirmation() {
+    let node = Node::start(&[]);
+    let add = "link add l --from 127.0.0.1:1 --topics mqtt.messages";
+    node.fails(add, 2, "use --to");
+    assert_eq!(node.ok("link status -o json").trim(), "[]");
+    node.ok(&format!("{add} --yes"));
 }
 
 #[test]

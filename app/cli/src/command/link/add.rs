@@ -1,5 +1,6 @@
 //! `highwater link add`: builds a definition, and keeps the credentials of the two clusters apart.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::net::IpAddr;
@@ -10,6 +11,7 @@ use highwater_client::admin::loss;
 use highwater_client::kafka::Client;
 use highwater_client::login::{ClientConfig, host};
 use highwater_metadata::links::{LinkError, check_definition};
+use highwater_metadata::mapping::{MESSAGES_TOPIC, Rules};
 use highwater_protocol_admin::links::AddLink;
 use highwater_types::{LinkDefinition, LinkDirection, LinkLogin, NamePatterns};
 
@@ -97,7 +99,7 @@ pub(super) fn run(args: &AddArgs) -> Result<(), Failure> {
     let local = addresses.list();
     let mut client = Client::connect(&local, &login)?;
     let losses = match client.link(&definition.name)? {
-        None => Vec::new(),
+        None => lost_publishes(&mut client, &definition),
         Some(_) if !args.replace => return Err(failed(&LinkError::Exists(definition.name))),
         Some(old) => {
             args.check_replacement(&old.definition, &definition)?;
@@ -208,6 +210,31 @@ impl AddArgs {
     }
 }
 
+/// A pull link that names a topic with MQTT messages is often a push link with the wrong option. One with
+/// the pattern `*` is a migration or a standby.
+fn lost_publishes(client: &mut Client, definition: &LinkDefinition) -> Vec<String> {
+    if definition.is_push() || definition.topics.including().any(|pattern| pattern == "*") {
+        return Vec::new();
+    }
+    let rules = client.mapping(None).ok();
+    let rules: Rules = rules
+        .and_then(|rules| rules.active.parse().ok())
+        .unwrap_or_default();
+    let mapped = rules.as_slice().iter().map(|rule| &**rule.topic());
+    let topics = BTreeSet::from_iter(mapped.chain([MESSAGES_TOPIC]));
+    topics
+        .into_iter()
+        .filter(|topic| rules.stores_in(topic) && definition.selects_topic(topic))
+        .map(|topic| {
+            format!(
+                "--from copies {topic} from the other cluster to this one. Unless it has records here, \
+                 it becomes read-only, and MQTT publishes to it are rejected. To send this cluster's \
+                 messages, use --to."
+            )
+        })
+        .collect()
+}
+
 fn failed(error: &LinkError) -> Failure {
     Failure::failed(error.to_string())
 }
@@ -241,6 +268,9 @@ fn warn_of_plaintext(definition: &LinkDefinition, is_local_exposed: bool) {
 fn explain_scope(client: &mut Client, definition: &LinkDefinition) {
     if let LinkDirection::Pull { groups, .. } = &definition.direction {
         output::note("Users, ACLs, quotas and stored MQTT sessions are not copied.");
+        if definition.selects_topic(MESSAGES_TOPIC) {
+            output::note("MQTT clients cannot publish to a mirrored topic until `link promote`.");
+        }
         if groups.including().next().is_none() {
             output::note("No group offsets are copied. For those, add --groups '*' --replace.");
         }
