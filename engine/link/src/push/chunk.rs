@@ -20,7 +20,7 @@ pub(super) struct SourceId {
     pub(super) serial: u64,
 }
 
-/// At least one record, in the order of their offsets, with the headers that are sent.
+/// At least one record, in the order of their offsets, with the headers of their origin.
 #[derive(Clone, Debug)]
 pub(super) struct Chunk {
     pub(super) source: SourceId,
@@ -54,8 +54,8 @@ impl Chunk {
         std::iter::from_fn(move || (!rest.is_empty()).then(|| take_record(&mut rest)))
     }
 
-    /// Continues the CRC-32C `crc` with the records. Their headers depend on the other cluster, and are
-    /// left out.
+    /// Continues the CRC-32C `crc` with the records. Their headers are left out, because a later
+    /// release may add others.
     pub(super) fn crc(&self, mut crc: u32) -> u32 {
         let mut rest = &self.bytes[..];
         while !rest.is_empty() {

@@ -303,10 +303,6 @@ impl Destination {
                 }
                 self.fail(failure, now, effects);
             }
-            Some(Outcome::NeedsOtherHeaders(failure)) => {
-                self.unbatch(effects);
-                self.fail(failure, now, effects);
-            }
             Some(Outcome::NotAppended(failure) | Outcome::Unknown(failure)) => {
                 self.fail(failure, now, effects);
             }

@@ -31,8 +31,6 @@ pub(super) struct Route {
     /// Empty while it is unknown.
     pub(super) remote_cluster_id: String,
     pub(super) remote_topic: String,
-    /// Whether `mqtt.client-id` and `mqtt.user` become `mqtt.origin-client-id` and `mqtt.origin-user`.
-    pub(super) renames_publisher: bool,
 }
 
 /// Writes the headers of one record after another into buffers that it reuses.
@@ -83,10 +81,9 @@ impl<'a> HeaderWriter<'a> {
 
         let is_replaced =
             |name: &[u8]| name == PATH || left.is_none() && (name == ORIGIN || name == OFFSET);
-        let renames = route.renames_publisher && MqttFields::find_publisher_header(block).is_some();
-        if renames || Headers::new(frame.headers).any(|(name, _)| is_replaced(name)) {
+        if Headers::new(frame.headers).any(|(name, _)| is_replaced(name)) {
             let kept = Headers::new(block).filter(|(name, _)| !is_replaced(name));
-            put_block(kept, renames, &mut self.kept);
+            put_block(kept, false, &mut self.kept);
             self.result.start(&self.kept);
         } else {
             self.result.start(block);
@@ -108,6 +105,16 @@ impl<'a> HeaderWriter<'a> {
         }
         Some(self.result.finish())
     }
+}
+
+/// `block` with `mqtt.origin-client-id` and `mqtt.origin-user` in place of `mqtt.client-id` and
+/// `mqtt.user`. It is written to `buffer` if that changes it.
+pub(super) fn rename_publisher<'a>(block: &'a [u8], buffer: &'a mut BytesMut) -> &'a [u8] {
+    if MqttFields::find_publisher_header(block).is_none() {
+        return block;
+    }
+    put_block(Headers::new(block), true, buffer);
+    buffer
 }
 
 /// The cluster ids in the path of a record that a link has pushed to `topic`. Applications such as
@@ -168,7 +175,6 @@ mod tests {
             partition: 2,
             remote_cluster_id: "C".to_owned(),
             remote_topic: "b.t".to_owned(),
-            renames_publisher,
         };
         let mut block = BytesMut::new();
         let pairs = headers.iter().map(|text| match text.split_once('=') {
@@ -188,7 +194,11 @@ mod tests {
             frame_len: 0,
         };
         let mut writer = HeaderWriter::new(&route);
-        let texts = Headers::new(writer.write(&frame)?).map(|(name, value)| match value {
+        let (mut written, mut buffer) = (writer.write(&frame)?, BytesMut::new());
+        if renames_publisher {
+            written = rename_publisher(written, &mut buffer);
+        }
+        let texts = Headers::new(written).map(|(name, value)| match value {
             Some(value) => format!("{}={}", name.escape_ascii(), value.escape_ascii()),
             None => name.escape_ascii().to_string(),
         });

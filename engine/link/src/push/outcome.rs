@@ -13,8 +13,6 @@ pub(super) enum Outcome {
     },
     /// Not appended, because the broker expects another sequence number or producer.
     OutOfSequence(Failure),
-    /// Not appended, and the records get other headers when they are read again.
-    NeedsOtherHeaders(Failure),
     /// Not appended, for a reason that applies to any batch.
     NotAppended(Failure),
     /// It may have been appended, or may still be.

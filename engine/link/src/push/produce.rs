@@ -1,12 +1,13 @@
 //! Encodes Produce requests, and classifies their responses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_kafka_client::ClientError;
 use highwater_protocol_admin::links::LinkProblem;
 use highwater_protocol_kafka::batch::{BatchHeader, Codec, Compressor, OutgoingRecord};
+use highwater_types::TopicId;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
@@ -15,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::chunk::Chunk;
 use super::destination::Attempt;
+use super::headers::rename_publisher;
 use super::outcome::{Cause, Failure, Outcome};
 use super::sender::PartitionPair;
 
@@ -32,16 +34,19 @@ pub(super) struct SentBatch {
     pub(super) wire_len: usize,
 }
 
-/// Builds the request for `attempts`, each with the name of its remote topic.
+/// Builds the request for `attempts`, each with the name of its remote topic. The records of the local
+/// topics in `renamed` get [`rename_publisher`].
 pub(super) fn encode(
     attempts: Vec<(PartitionPair, String, Attempt)>,
+    renamed: &BTreeSet<TopicId>,
     compressor: &mut Compressor,
 ) -> (ProduceRequest, Vec<SentBatch>) {
     let mut topics = BTreeMap::<String, Vec<PartitionProduceData>>::new();
     let mut sent = Vec::new();
     let mut records = BytesMut::new();
     for (pair, topic, attempt) in attempts {
-        let wire = encode_batch(&attempt, compressor, &mut records);
+        let renames_publisher = renamed.contains(&pair.topic);
+        let wire = encode_batch(&attempt, renames_publisher, compressor, &mut records);
         sent.push(SentBatch {
             pair,
             topic: topic.clone(),
@@ -67,7 +72,12 @@ pub(super) fn encode(
 }
 
 /// `records` is a buffer for reuse.
-fn encode_batch(attempt: &Attempt, compressor: &mut Compressor, records: &mut BytesMut) -> Bytes {
+fn encode_batch(
+    attempt: &Attempt,
+    renames_publisher: bool,
+    compressor: &mut Compressor,
+    records: &mut BytesMut,
+) -> Bytes {
     let mut header = BatchHeader {
         base_offset: 0,
         batch_len: 0,
@@ -82,6 +92,7 @@ fn encode_batch(attempt: &Attempt, compressor: &mut Compressor, records: &mut By
         base_sequence: attempt.sequence,
         record_count: 0,
     };
+    let mut renamed = BytesMut::new();
     records.clear();
     records.reserve(attempt.chunks.iter().map(Chunk::len).sum());
     for (_, record) in attempt.chunks.iter().flat_map(Chunk::records) {
@@ -96,7 +107,11 @@ fn encode_batch(attempt: &Attempt, compressor: &mut Compressor, records: &mut By
             offset_delta: header.last_offset_delta.into(),
             key: record.key,
             value: record.value,
-            headers: record.headers,
+            headers: if renames_publisher {
+                rename_publisher(record.headers, &mut renamed)
+            } else {
+                record.headers
+            },
         };
         outgoing.put(records);
     }
@@ -126,11 +141,8 @@ pub(super) fn outcome(topic: &str, response: Option<&PartitionProduceResponse>) 
             reason,
             cause: Cause::Size,
         },
-        _ if rejects_publisher(response) => {
-            Outcome::NeedsOtherHeaders(failure(LinkProblem::passing(message)))
-        }
-        // The next attempt has another codec.
-        _ if rejects_codec(response) => {
+        // The next attempt has other header names, or another codec.
+        _ if rejects_publisher(response) || rejects_codec(response) => {
             Outcome::NotAppended(failure(LinkProblem::passing(message)))
         }
         ResponseError::InvalidRecord

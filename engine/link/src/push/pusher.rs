@@ -348,7 +348,6 @@ impl Pusher {
                 partition: key.partition,
                 remote_cluster_id: self.sender.remote_cluster_id.clone(),
                 remote_topic: session.remote_name(topic),
-                renames_publisher: session.renamed.contains(&key.topic),
             };
             let read = Read {
                 key,

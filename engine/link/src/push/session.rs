@@ -37,7 +37,7 @@ pub(super) struct Session {
     client: Option<Rc<Client>>,
     prefix: String,
     codec: Codec,
-    /// The local topics for which [`super::headers::Route::renames_publisher`] is set.
+    /// The local topics whose records get [`super::headers::rename_publisher`].
     pub(super) renamed: BTreeSet<TopicId>,
     calls: FuturesUnordered<LocalBoxFuture<'static, Event>>,
     brokers: BTreeMap<i32, RemoteBroker>,
@@ -262,8 +262,8 @@ impl Session {
         );
         self.broker(id).pipeline.on_encoding(len, is_partial);
         self.refresh_if_old(sender, now);
-        let codec = self.codec;
-        let encode = move || produce::encode(attempts, &mut Compressor::new(codec, None));
+        let (codec, renamed) = (self.codec, self.renamed.clone());
+        let encode = move || produce::encode(attempts, &renamed, &mut Compressor::new(codec, None));
         let encoded = self.context.runtime().compute(encode);
         self.spawn(async move {
             let (encoded, batches) = encoded.await;

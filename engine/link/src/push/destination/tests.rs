@@ -70,12 +70,6 @@ fn it_is_given_up_only_after_sequence_errors_that_outlast_a_failover() {
 }
 
 #[test]
-fn it_is_given_up_if_its_headers_are_rejected() {
-    let destination = after(&[(1, Outcome::NeedsOtherHeaders(failure()))]);
-    assert_eq!(kept(&destination), (false, false));
-}
-
-#[test]
 fn once_it_is_stored_its_producer_sends_no_other_batch() {
     let mut destination = after(&[]);
     destination.store("other").expect("it has a batch");
