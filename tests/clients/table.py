@@ -57,6 +57,8 @@ def programs():
         ("Kafka Connect", "Java", maven("connect-file", "connect/pom.xml")),
         ("MirrorMaker 2", "Java", maven("connect-mirror", "connect/pom.xml")),
         ("Quix Streams", "Python", pip("quixstreams", "quix/requirements.txt")),
+        ("Spark's Kafka source and sink", "Java", maven("spark-sql-kafka-0-10_2.13", "spark/pom.xml")),
+        ("Debezium for PostgreSQL", "Java", maven("debezium-connector-postgres", "debezium/pom.xml")),
         ("paho-mqtt", "Python", pip("paho-mqtt")),
         ("MQTT.js", "JavaScript", npm("mqtt")),
         ("rumqttc", "Rust", cargo("rumqttc")),

@@ -1,6 +1,6 @@
-"""Kafka Streams, Connect, MirrorMaker 2, Quix Streams and KIP-848 consumers, each case against brokers of its own."""
+"""Kafka Streams, Connect, MirrorMaker 2, Quix Streams, Spark, Debezium and KIP-848 consumers, each case against brokers of its own."""
 
-from .cases.apps import connect, consumer_protocol, logs, mirror, quix, streams  # noqa: F401 - they register cases
+from .cases.apps import connect, consumer_protocol, debezium, logs, mirror, quix, spark, streams  # noqa: F401 - they register cases
 from .cases.apps.deployment import CASES
 from .cases.model import parametrize
 

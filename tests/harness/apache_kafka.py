@@ -20,7 +20,7 @@ SMALL_INTERNAL_TOPICS = {"offsets.topic.num.partitions": 1, "transaction.state.l
 
 @functools.cache
 def jars(step="jars"):
-    """Returns the directory of Kafka's jars, or with "connect" of Connect's. Maven fetches them on first use."""
+    """Returns the directory of Kafka's jars, or of those of another step of the setup, such as "connect". Maven fetches them on first use."""
     setup = [Path(__file__).resolve().parents[1] / "clients/setup", "--only", step]
     return Path(subprocess.run(setup, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()) / step
 

@@ -20,6 +20,7 @@ PROGRAMS = {
     "segmentio/kafka-go": {"kafka-go"}, "kcat": {"kcat"}, "Kafka Streams": {"streams"}, "Kafka Connect": {"connect"},
     "MirrorMaker 2": {"mirrormaker"}, "Quix Streams": {"quix"}, "paho-mqtt": {"paho-mqtt", "paho"}, "MQTT.js": {"mqtt.js"},
     "rumqttc": {"rumqttc"}, "Mosquitto's clients and bridge": {"mosquitto"}, "franz-go": {"franz-go"},
+    "Spark's Kafka source and sink": {"spark"}, "Debezium for PostgreSQL": {"debezium"},
 }
 
 

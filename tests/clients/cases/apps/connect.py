@@ -14,16 +14,16 @@ claim = case("connect")
 
 
 class Worker:
-    """A worker with the settings of Kafka's connect-distributed.properties."""
+    """A worker with the settings of Kafka's connect-distributed.properties, and `extra_settings`."""
 
-    def __init__(self, deployment):
+    def __init__(self, deployment, extra_settings=None):
         self.deployment, self.url = deployment, f"http://127.0.0.1:{reserve_port()}"
         settings = {"bootstrap.servers": deployment.bootstrap, "group.id": "connect-cluster", "listeners": self.url,
                     "key.converter": "org.apache.kafka.connect.json.JsonConverter",
                     "value.converter": "org.apache.kafka.connect.json.JsonConverter",
                     "offset.flush.interval.ms": 10_000,
                     # Spares the scan of every class at the start.
-                    "plugin.discovery": "service_load"}
+                    "plugin.discovery": "service_load", **(extra_settings or {})}
         for store, topic in (("config", "configs"), ("offset", "offsets"), ("status", "status")):
             settings |= {f"{store}.storage.topic": f"connect-{topic}",
                          f"{store}.storage.replication.factor": deployment.count}
