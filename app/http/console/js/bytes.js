@@ -4,7 +4,7 @@ const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 // Indentation may add this much to a value, and more per character. Deep nesting needs far more.
 const INDENT_LEN_FREE = 32 * 1024;
 const INDENT_LEN_PER_CHARACTER = 6;
-const HEX_ROW_LEN = 16;
+const HEX_ROW_LEN = 8;
 
 /** The bytes as a Uint8Array. */
 export function toArray(bytes) {

@@ -120,7 +120,10 @@ function setAttribute(element, name, value) {
     element[name] = value ? (event) => void value(event) : null;
   } else if (name === "style") {
     // The content security policy allows the CSSOM, but no style attribute.
-    Object.assign(element.style, value);
+    for (const [property, text] of Object.entries(value ?? {})) {
+      if (property.startsWith("--")) element.style.setProperty(property, text);
+      else element.style[property] = text;
+    }
   } else if (name === "value" || name === "checked") {
     // Reached only when the described value changes, so text that is being typed is kept.
     if (element[name] !== value) element[name] = value ?? "";

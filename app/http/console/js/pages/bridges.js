@@ -22,20 +22,29 @@ export function bridgesPage() {
     rows: source.data?.bridges.map(withParts),
     key: ({ definition }) => definition,
     columns: [
-      { title: "Bridge", cell: ({ name }) => h("b", name) },
+      { title: "Bridge", cell: ({ name }) => h("b.clipped", name) },
       {
         title: "State",
-        cell: (row) => [stateChip(row), row.status?.failure && h("div.muted", row.status.failure)],
+        cell: (row) => [
+          stateChip(row),
+          row.status?.failure && h("div.clipped.muted", row.status.failure),
+        ],
       },
-      { title: "Remote broker", cell: ({ address }) => h("code", address) },
+      { title: "Remote broker", cell: ({ address }) => h("code.clipped", address) },
       {
         title: "Options",
         isWide: true,
-        cell: ({ options }) => h("code", { title: options.join(" ") }, options.join(" ")),
+        cell: ({ options }) => h("code", options.join(" ")),
       },
-      { title: "Broker", isNumber: true, cell: (row) => figure(count(row.status?.broker)) },
+      {
+        title: "Broker",
+        hint: "The broker that runs the bridge",
+        isNumber: true,
+        cell: (row) => figure(count(row.status?.broker)),
+      },
       {
         title: "Backlog",
+        hint: "Messages that were not forwarded yet",
         isNumber: true,
         cell: (row) => figure(backlog(row.status)),
       },

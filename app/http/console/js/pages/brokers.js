@@ -4,6 +4,7 @@ import { clusterQuery, throughput } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, difference, duration, rate } from "../format.js";
 import {
+  breakable,
   chip,
   figure,
   meter,
@@ -42,7 +43,7 @@ export function brokersPage() {
 
 function levelLine({ level, target_level: target }) {
   const upgrade = level < target ? ` The upgrade to level ${target} is not finalized.` : "";
-  return `Cluster level ${level}.${upgrade}`;
+  return `Cluster level ${level} selects the formats that the brokers store and exchange.${upgrade}`;
 }
 
 function brokerCard(broker, cluster) {
@@ -57,15 +58,15 @@ function brokerCard(broker, cluster) {
         h("h2", `Broker ${broker.id}`),
         broker.id === cluster.controller
           ? chip("controller", "kafka")
-          : broker.is_voter && chip("voter", "neutral", "Member of the metadata quorum"),
+          : broker.is_voter && chip("quorum voter", "neutral", "Member of the metadata quorum"),
       ),
       status(...(STATES[broker.state] ?? [broker.state, "neutral"])),
     ),
     h(
       "div.part",
       properties([
-        ["Leaders", figure(count(broker.leaders))],
-        ["Replicas", figure(count(broker.replicas))],
+        ["Partitions led", figure(count(broker.leaders))],
+        ["Replicas stored", figure(count(broker.replicas))],
         [
           "Uptime",
           figure(duration(report && Math.floor((report.time_ms - report.started_ms) / 1000))),
@@ -81,7 +82,9 @@ function brokerCard(broker, cluster) {
       "div.part",
       h("header", h("h3", "Advertised listeners")),
       broker.listeners.length
-        ? properties(broker.listeners.map(({ name, address }) => [name, h("code", address)]))
+        ? properties(
+            broker.listeners.map(({ name, address }) => [breakable(name), h("code", address)]),
+          )
         : figure(count(null)),
     ),
   );

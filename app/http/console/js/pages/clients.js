@@ -6,7 +6,7 @@ import { plural, shortTimestamp } from "../format.js";
 import { link, param } from "../router.js";
 import { actionColumn } from "../ui/dialog.js";
 import { adminQuery, listPage } from "../ui/list.js";
-import { chip } from "../ui/widgets.js";
+import { breakable, chip } from "../ui/widgets.js";
 
 const SEARCH_DELAY_MS = 300;
 
@@ -30,7 +30,7 @@ export function clientsPage() {
         isWide: true,
         cell: (row) =>
           row.client_id
-            ? h("b", { title: row.client_id }, row.client_id)
+            ? h("b.name", { title: row.client_id }, breakable(row.client_id))
             : h("span.absent", "none"),
       },
       {
@@ -40,7 +40,7 @@ export function clientsPage() {
       { title: "User", cell: (row) => h("div.clipped", row.user) },
       { title: "Address", cell: (row) => h("code", row.address) },
       { title: "Broker", isNumber: true, cell: (row) => row.broker },
-      { title: "Connected", isNumber: true, cell: (row) => shortTimestamp(row.connected_ms) },
+      { title: "Connected at", isNumber: true, cell: (row) => shortTimestamp(row.connected_ms) },
       ...actionColumn((row) => [["logout", `Disconnect ${row.client_id}`, () => disconnect(row)]]),
     ],
     empty: { icon: "clients", title: "No client is connected" },

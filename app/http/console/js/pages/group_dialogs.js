@@ -102,7 +102,7 @@ function preview(group, { partitions }) {
     cell: (row) => figure(count(value(row))),
   });
   const columns = [
-    { title: "Partition", cell: (row) => row.partition },
+    { title: "Partition", isNumber: true, cell: (row) => row.partition },
     column(offsetTitle(group), (row) => row.committed),
     column("New offset", (row) => row.offset),
     column("New lag", (row) => difference(row.high_watermark, row.offset)),

@@ -81,7 +81,12 @@ const COLUMNS = [
     sort: ({ members }) => members,
     cell: ({ members }) => figure(count(members)),
   },
-  { title: "Coordinator", isNumber: true, cell: ({ coordinator }) => figure(count(coordinator)) },
+  {
+    title: "Coordinator",
+    hint: "The broker that manages the group",
+    isNumber: true,
+    cell: ({ coordinator }) => figure(count(coordinator)),
+  },
   ...LAG_COLUMNS,
 ];
 
@@ -247,11 +252,17 @@ function offsets(group) {
     isShare(group) ? memberCountColumn(group) : ownerColumn(group),
     {
       title: "Position in the log",
+      hint: "The dot is the group's offset, and the hatched part is its lag",
       isWide: true,
       cell: (row) => groupBar(scaleOf([row.log_start, row.committed, row.high_watermark]), row),
     },
     { title: offsetTitle(group), isNumber: true, cell: committed },
-    { title: "High watermark", isNumber: true, cell: (row) => figure(count(row.high_watermark)) },
+    {
+      title: "High watermark",
+      hint: "The offset up to which consumers can read",
+      isNumber: true,
+      cell: (row) => figure(count(row.high_watermark)),
+    },
     ...LAG_COLUMNS,
   ];
   return sortedTable(columns, group.offsets, (row) => `${row.topic} ${row.partition}`, "topic");

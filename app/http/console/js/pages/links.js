@@ -25,7 +25,7 @@ export function linksPage() {
     rows,
     key: ({ name, bootstrap }) => `${name} ${bootstrap}`,
     columns: [
-      { title: "Link", cell: ({ name }) => h("b", name) },
+      { title: "Link", cell: ({ name }) => h("b.clipped", name) },
       { title: "State", cell: ({ state }) => status(...STATES[state]) },
       {
         title: "Lag",
@@ -48,15 +48,13 @@ export function linksPage() {
       { title: "Partitions", isNumber: true, cell: (row) => figure(count(row.partition_count)) },
       {
         title: "Other cluster",
-        cell: ({ direction, bootstrap: [first, ...others] }) => [
-          direction === "push" ? "to " : "from ",
-          h("code", { title: others.join(", ") || null }, first),
-        ],
+        cell: ({ direction, bootstrap }) =>
+          h("div.clipped", direction === "push" ? "to " : "from ", h("code", bootstrap.join(", "))),
       },
       {
         title: "Topics",
         isWide: true,
-        cell: ({ options }) => h("code", { title: options.topics }, options.topics),
+        cell: ({ options }) => h("code", options.topics),
       },
     ],
     empty: {
@@ -75,13 +73,15 @@ function lag({ lag_records, is_lag_exact }) {
 
 function problems({ name, is_healthy, problems: all }) {
   const more = all.length - PROBLEMS_MAX;
-  const line = ({ subject, message }) => h("div", h("b", `${name}, ${subject}: `), apiMessage(message));
+  const line = ({ subject, message }) =>
+    h("div", h("b", `${name}, ${subject}: `), apiMessage(message));
   return (
     all.length > 0 &&
     notice(
       is_healthy ? "info" : "warn",
       all.slice(0, PROBLEMS_MAX).map(line),
-      more > 0 && h("div", apiMessage(`\`highwater link status ${name}\` shows ${count(more)} more.`)),
+      more > 0 &&
+        h("div", apiMessage(`\`highwater link status ${name}\` shows ${count(more)} more.`)),
     )
   );
 }

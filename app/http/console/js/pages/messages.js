@@ -2,24 +2,18 @@
 
 import { addressOption } from "../cluster.js";
 import { h, redraw } from "../dom.js";
-import {
-  bytes,
-  clock,
-  count,
-  plural,
-  ranges,
-  shortTimestamp,
-  timestamp,
-} from "../format.js";
+import { bytes, clock, count, plural, ranges, shortTimestamp, timestamp } from "../format.js";
 import { RecordReader } from "../record_reader.js";
 import { linkHere, navigate, param, route } from "../router.js";
 import { query } from "../store.js";
 import { originChip, preview, protocolSections, valueSection } from "../ui/record.js";
+import { tableFrame } from "../ui/table.js";
 import { panel, panelLink, split } from "../ui/panel.js";
 import { apiMessage, emptyState, failure, notice, pending, skeleton } from "../ui/widgets.js";
 import { publishForm } from "./publish.js";
 import { currentSearch, seekForm } from "./seek.js";
 
+const TABLE_PX = 620;
 const UNAVAILABLE_SHOWN = 10;
 
 // The reader of the search in the URL, that search, and the record in the panel.
@@ -114,8 +108,8 @@ function results(topic, search) {
     h("div.progress", progress(search, isNewestFirst), top),
     rows.length === 0
       ? noRecords(topic, search)
-      : h(
-          "div.scroller",
+      : tableFrame(
+          TABLE_PX,
           h(
             "table.records",
             h(
@@ -187,11 +181,11 @@ function recordRow({ key, record }) {
         shortTimestamp(record.timestamp_ms),
       ),
     ),
-    h("td.number", record.partition),
-    h("td.number", count(record.offset)),
+    h("td.number", { "data-label": "Partition" }, record.partition),
+    h("td.number", { "data-label": "Offset" }, count(record.offset)),
     h("td.optional", originChip(record)),
-    h("td.key", h("code", preview(record.kafka.key))),
-    h("td.wide", h("code", preview(record.value))),
+    h("td.key.excerpt", { "data-label": "Key" }, h("code", preview(record.kafka.key))),
+    h("td.wide.excerpt", { "data-label": "Value" }, h("code", preview(record.value))),
     h("td.number.optional.muted", record.value && bytes(record.value.len)),
   );
 }

@@ -3,12 +3,22 @@
 import { h } from "../dom.js";
 import { bytes, count, difference } from "../format.js";
 import { link, linkHere, param } from "../router.js";
-import { paged, sorted } from "../ui/table.js";
+import { explanations, paged, sorted, tableFrame } from "../ui/table.js";
 import { chip, emptyState, figure, groupLink, status, toggle } from "../ui/widgets.js";
 
 const PAGE_LEN = 20;
 // Further groups of a partition are shown on request.
 const GROUPS_SHOWN = 3;
+const TABLE_PX = 880;
+const NUMBER_TITLES = ["Log start", "High watermark", "Log end", "Size"];
+const TERMS = [
+  ["ISR", "The brokers whose replica is in sync with the leader"],
+  ["Epoch", "The leader epoch, which increases when a leader is elected"],
+  ["Log start", "The first offset that is not deleted"],
+  ["High watermark", "The offset up to which the ISR has the records, and consumers can read"],
+  ["Log end", "The offset that the replica's next record gets"],
+  ["Lag", "The records after the offset that the group has committed"],
+];
 const LEGEND = [
   ["committed", "Log start to high watermark"],
   ["uncommitted", "High watermark to log end"],
@@ -42,8 +52,8 @@ export function partitionsTab(topic) {
     ),
     listed.length === 0
       ? emptyState({ icon: "check", title: "All partitions are in sync" })
-      : h(
-          "div.scroller",
+      : tableFrame(
+          TABLE_PX,
           h(
             "table.partitions",
             h(
@@ -53,14 +63,13 @@ export function partitionsTab(topic) {
                 h("th", "Partition"),
                 h("th", "Replica or group"),
                 h("th.wide", "Offsets"),
-                ["Log start", "High watermark", "Log end", "Size"].map((title) =>
-                  h("th.number", title),
-                ),
+                NUMBER_TITLES.map((title) => h("th.number", title)),
               ),
             ),
             items.map((partition) => partitionRows(topic, partition)),
           ),
         ),
+    listed.length > 0 && explanations(TERMS),
     footer,
   );
 }
@@ -221,8 +230,8 @@ function replicaCells(partition, replica, scale) {
             segment(scale, "uncommitted", high_watermark, log_end),
           ),
     ),
-    [count(log_start), count(high_watermark), count(log_end), bytes(replica.bytes)].map((text) =>
-      h("td.number", figure(text)),
+    [count(log_start), count(high_watermark), count(log_end), bytes(replica.bytes)].map(
+      (text, index) => h("td.number", { "data-label": NUMBER_TITLES[index] }, figure(text)),
     ),
   ];
 }

@@ -6,10 +6,30 @@ import { action, actionColumn } from "../ui/dialog.js";
 import { adminQuery, listPage } from "../ui/list.js";
 
 const QUOTAS = [
-  { name: "producer_byte_rate", label: "Produce", hint: "Per second, such as `10MiB`." },
-  { name: "consumer_byte_rate", label: "Consume", hint: "Per second, such as `500kB`." },
-  { name: "request_percentage", label: "Request time", hint: "In percent of one core." },
-  { name: "connection_creation_rate", label: "New connections", hint: "Per second." },
+  {
+    name: "producer_byte_rate",
+    label: "Produce",
+    meaning: "Bytes written per second",
+    hint: "Per second, such as `10MiB`.",
+  },
+  {
+    name: "consumer_byte_rate",
+    label: "Consume",
+    meaning: "Bytes read per second",
+    hint: "Per second, such as `500kB`.",
+  },
+  {
+    name: "request_percentage",
+    label: "Request time",
+    meaning: "Percent of one core",
+    hint: "In percent of one core.",
+  },
+  {
+    name: "connection_creation_rate",
+    label: "New connections",
+    meaning: "Connections opened per second",
+    hint: "Per second.",
+  },
 ];
 const COMPONENTS = { user: "User", client: "Client id", ip: "IP address" };
 const KINDS = [
@@ -31,9 +51,9 @@ export function quotasPage() {
     key: toText,
     columns: [
       { title: "Applies to", isWide: true, cell: (row) => h("code", toText(row)) },
-      ...QUOTAS.map(({ name, label }) => ({
+      ...QUOTAS.map(({ name, label, meaning }) => ({
         title: label,
-        hint: name,
+        hint: `${meaning} (${name})`,
         isNumber: true,
         cell: ({ quotas }) => quotas[name] ?? h("span.absent", "not set"),
       })),
@@ -55,14 +75,12 @@ function setQuotas(row) {
     QUOTAS.filter(({ name }) => (name === "connection_creation_rate") === (kind === "ip"));
   const entityFields = (kind) => [
     { name: "kind", label: "Applies to", options: KINDS },
-    ...kind
-      .split(" ")
-      .map((name) => ({
-        name,
-        label: COMPONENTS[name],
-        required: true,
-        hint: "`*` is the default for each one without a quota of its own.",
-      })),
+    ...kind.split(" ").map((name) => ({
+      name,
+      label: COMPONENTS[name],
+      required: true,
+      hint: "`*` is the default for each one without a quota of its own.",
+    })),
   ];
   return {
     title: row ? `Quotas of ${toText(row)}` : "Add a quota",

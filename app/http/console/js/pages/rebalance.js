@@ -180,8 +180,14 @@ function preview(plan) {
   const columns = [
     {
       title: "Broker",
+      isWide: true,
       cell: ({ id, rack, is_removed }) =>
-        h("div.line", id, rack && chip(rack), is_removed && chip("removed", "bad")),
+        h(
+          "div.line",
+          `Broker ${id}`,
+          rack && h("span.muted", rack),
+          is_removed && chip("removed", "bad"),
+        ),
     },
     column("Replicas", "replicas", count),
     column("Leaders", "leaders", count),

@@ -25,19 +25,21 @@ export function rulesPage() {
     rows: rules?.map((rule, index) => ({ ...rule, position: index + 1 })),
     key: ({ filter, topic }) => `${filter ?? ""} ${topic}`,
     columns: [
-      { title: "Position", cell: ({ position }) => position },
+      { title: "Position", isNumber: true, cell: ({ position }) => position },
       {
         title: "MQTT topic filter",
-
+        isWide: true,
         cell: ({ filter }) => (filter ? h("code", filter) : h("span.absent", "any other name")),
       },
       { title: "Kafka topic", isWide: true, cell: ({ topic }) => topicLink(topic) },
       {
         title: "Kind",
+        hint: "Store writes MQTT messages to the Kafka topic. Expose sends its records to MQTT subscribers",
         cell: ({ expose }) => (expose ? chip("expose", "kafka") : chip("store", "mqtt")),
       },
       {
         title: "Hashed levels",
+        hint: "The levels of the MQTT topic name that select the partition",
         cell: (rule) => !rule.expose && (rule.hashed_levels.join(", ") || h("span.absent", "all")),
       },
       ...actionColumn((rule) =>

@@ -33,6 +33,7 @@ const NEVER_EXPIRES_S = 0xffffffff;
 const COLUMNS = [
   {
     title: "Client id",
+    hint: "A stored session outlives its connection. A will is published if the connection is lost",
     isWide: true,
     cell: (session) =>
       h("div.line", sessionLink(session.client_id, session.user), sessionChips(session)),

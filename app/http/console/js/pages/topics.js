@@ -45,12 +45,25 @@ const COLUMNS = [
   {
     id: "health",
     title: "Health",
+    hint: "An offline partition has no leader. An under-replicated one has a replica that is not in sync",
     sort: (topic) => topic.offline * 1e6 + topic.under_replicated,
     cell: healthChip,
   },
   numberColumn("partitions", "Partitions", "partitions", count),
-  numberColumn("replicas", "Replicas", "replication_factor", count, "Replication factor"),
-  numberColumn("records", "Records", "records", count, "High watermark minus log start offset"),
+  numberColumn(
+    "replicas",
+    "Replicas",
+    "replication_factor",
+    count,
+    "The replication factor: how many brokers store each partition",
+  ),
+  numberColumn(
+    "records",
+    "Records",
+    "records",
+    count,
+    "High watermark minus log start offset. A compacted topic may have fewer",
+  ),
   numberColumn(
     "rate",
     "Records/s",
@@ -58,9 +71,16 @@ const COLUMNS = [
     rate,
     "Growth of the high watermarks over the last ten seconds",
   ),
-  numberColumn("size", "Size", "bytes", bytes, "Size of the leaders' replicas"),
+  numberColumn(
+    "size",
+    "Size",
+    "bytes",
+    bytes,
+    "The size of one copy on disk, measured at the leaders",
+  ),
   {
     title: h("span.hidden", "Messages"),
+    isControls: true,
     cell: ({ name }) =>
       h(
         "a.icon-button",

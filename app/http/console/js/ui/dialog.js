@@ -29,6 +29,7 @@ export function actionColumn(actions) {
   const button = ([name, label, describe]) => iconButton(name, label, () => openDialog(describe()));
   const column = {
     title: h("span.hidden", "Actions"),
+    isControls: true,
     cell: (row) => h("div.row-actions", actions(row).map(button)),
   };
   return mayAdminister() ? [column] : [];

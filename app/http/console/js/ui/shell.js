@@ -60,6 +60,9 @@ const NAVIGATION = [
   ],
 ];
 
+// On a narrow screen, the navigation is behind a button.
+let isMenuOpen = false;
+
 document.documentElement.dataset.theme = storage.getItem(THEME_KEY) ?? "system";
 
 /** The whole console around `page`. `reload` requests the page's data again. */
@@ -73,7 +76,14 @@ export function shell(page, session, reload) {
       { type: "button", onclick: () => document.querySelector("main").focus() },
       "Skip to content",
     ),
-    h("aside.sidebar", brand(), navigation(page, cluster.data), account(session)),
+    h(
+      "aside.sidebar",
+      { class: isMenuOpen && "open" },
+      brand(),
+      menuButton(),
+      navigation(page, cluster.data),
+      account(session),
+    ),
     h(
       "div.workspace",
       h("header.topbar", breadcrumbs(page), refreshControls(ageMs, reload), healthChip(cluster)),
@@ -117,22 +127,43 @@ export function themeSwitch() {
   );
 }
 
+function setMenuOpen(isOpen) {
+  isMenuOpen = isOpen;
+  redraw();
+}
+
+function menuButton() {
+  return h(
+    "button.button.menu",
+    {
+      id: "menu",
+      type: "button",
+      "aria-expanded": isMenuOpen,
+      "aria-controls": "pages",
+      onclick: () => setMenuOpen(!isMenuOpen),
+    },
+    icon(isMenuOpen ? "close" : "menu"),
+    "Menu",
+  );
+}
+
 function navigation(page, cluster) {
+  const entry = (item) =>
+    h(
+      "a",
+      {
+        href: link(item.path),
+        "aria-current": item.path === page.section && "page",
+        onclick: () => setMenuOpen(false),
+      },
+      icon(item.icon),
+      item.label,
+      cluster && item.count && h("span.count", count(item.count(cluster))),
+    );
   return h(
     "nav",
-    { "aria-label": "Pages" },
-    NAVIGATION.map(([heading, items]) => [
-      h("div.heading", heading),
-      items.map((item) =>
-        h(
-          "a",
-          { href: link(item.path), "aria-current": item.path === page.section && "page" },
-          icon(item.icon),
-          item.label,
-          cluster && item.count && h("span.count", count(item.count(cluster))),
-        ),
-      ),
-    ]),
+    { id: "pages", "aria-label": "Pages" },
+    NAVIGATION.map(([heading, items]) => h("div", h("div.heading", heading), items.map(entry))),
   );
 }
 

@@ -4,40 +4,64 @@ import { h } from "../dom.js";
 import { count } from "../format.js";
 import { linkHere, param } from "../router.js";
 import { icon } from "./icons.js";
+import { properties } from "./widgets.js";
 
 const PAGE_LEN = 50;
+// The width in px that a column needs. A table that has less shows each row as a block.
+const COLUMN_PX = { number: 90, wide: 190, controls: 50, other: 150 };
+// What a page has on a screen of 1,280 px. Names wrap, so this suffices for any table.
+const TABLE_PX_MAX = 960;
 const collator = new Intl.Collator("en", { numeric: true });
 
 /**
  * A table of `rows`, each identified by `key(row)`.
  *
- * A column is `{title, cell, id, sort, isNumber, isWide, hint}`. It is sortable if it has `id` and
- * `sort(row)`. A wide column takes the remaining width and truncates its text.
+ * A column is `{title, cell, id, sort, isNumber, isWide, isControls, hint}`. It is sortable if it has
+ * `id` and `sort(row)`. A wide column takes the remaining width and wraps its text. `hint` explains
+ * the column below the table. The first column names the row.
  */
 export function table(columns, rows, key, order = null) {
-  const classOf = (column) => (column.isNumber ? "number" : column.isWide ? "wide" : null);
-  return h(
-    "div.scroller",
-    h(
-      "table",
+  const kindOf = ({ isNumber, isWide, isControls }) =>
+    isNumber ? "number" : isWide ? "wide" : isControls ? "controls" : "other";
+  const widthPx = columns.reduce((total, column) => total + COLUMN_PX[kindOf(column)], 0);
+  const cell = (row) => (column, index) => {
+    const hasLabel = typeof column.title === "string" && (index > 0 || column.isNumber);
+    const attributes = { class: kindOf(column), "data-label": hasLabel && column.title };
+    return h("td", attributes, column.cell(row));
+  };
+  return [
+    tableFrame(
+      Math.min(widthPx, TABLE_PX_MAX),
       h(
-        "thead",
+        "table.list",
         h(
-          "tr",
-          columns.map((column) => heading(column, classOf(column), order)),
-        ),
-      ),
-      h(
-        "tbody",
-        rows.map((row) =>
+          "thead",
+          { class: order && "sortable" },
           h(
             "tr",
-            { key: key(row) },
-            columns.map((column) => h("td", { class: classOf(column) }, column.cell(row))),
+            columns.map((column) => heading(column, kindOf(column), order)),
           ),
+        ),
+        h(
+          "tbody",
+          rows.map((row) => h("tr", { key: key(row) }, columns.map(cell(row)))),
         ),
       ),
     ),
+    explanations(columns.filter(({ hint }) => hint).map(({ title, hint }) => [title, hint])),
+  ];
+}
+
+/** Holds a table. If it is narrower than `widthPx`, tables.css shows each row as a block. */
+export function tableFrame(widthPx, content) {
+  return h("div.scroller", { style: { fontSize: `${widthPx}px` } }, content);
+}
+
+/** Explains the terms of a table, each `[term, text]`. A touch screen shows no tooltips. */
+export function explanations(terms) {
+  return (
+    terms.length > 0 &&
+    h("details.explanations", h("summary", "What the columns mean"), properties(terms))
   );
 }
 

@@ -7,6 +7,7 @@ import { reloadShown } from "../store.js";
 import { icon } from "./icons.js";
 
 const COPIED_MS = 1500;
+const BREAKABLE_LEN_MAX = 255;
 let lastCopy = { text: null, at: 0 };
 
 /** A label. `tone` is ok, warn, bad, kafka, mqtt or neutral. */
@@ -25,14 +26,21 @@ export function figure(text) {
   return /^0( |$)/.test(text) ? h("span.faint", text) : text;
 }
 
+/** `name` with line break opportunities after its separators. */
+export function breakable(name) {
+  if (name.length > BREAKABLE_LEN_MAX) return name;
+  return name.split(/(?<=[^._/][._/])/).map((part, index) => [index > 0 && h("wbr"), part]);
+}
+
 /** A link to the page of a topic. */
 export function topicLink(name) {
-  return h("a.name", { href: link("/topic", { name }), title: name }, name);
+  return h("a.name", { href: link("/topic", { name }), title: name }, breakable(name));
 }
 
 /** A link to the page of a consumer group. */
 export function groupLink(name) {
-  return h("a.name", { href: link("/group", { name }), title: name }, name || "(empty id)");
+  const attributes = { href: link("/group", { name }), title: name };
+  return h("a.name", attributes, breakable(name || "(empty id)"));
 }
 
 /** A link to the page of an MQTT session. */
@@ -40,7 +48,7 @@ export function sessionLink(id, user) {
   return h(
     "a.name",
     { href: link("/mqtt/session", { client_id: id, user }), title: id },
-    id || "(empty id)",
+    breakable(id || "(empty id)"),
   );
 }
 
@@ -48,7 +56,7 @@ export function sessionLink(id, user) {
 export function pageHeader(title, { chips, text, actions } = {}) {
   return h(
     "header.page-header",
-    h("div.titles", h("div.title", h("h1", title), chips), text && h("p.muted", text)),
+    h("div.titles", h("div.title", h("h1", breakable(title)), chips), text && h("p.muted", text)),
     actions && h("div.actions", actions),
   );
 }
