@@ -11,6 +11,7 @@ import { icon } from "../ui/icons.js";
 import { panelLink } from "../ui/panel.js";
 import { sortedTable, table } from "../ui/table.js";
 import {
+  apiMessage,
   chip,
   emptyState,
   figure,
@@ -231,19 +232,26 @@ function settingsTab(topic) {
     );
   }
   const listed = settings.filter(({ source }) => source !== "default" || param("changed") !== "1");
-  const found = listed.filter(({ name }) => matchesSearch(name));
+  const found = listed.filter(({ name, description }) => matchesSearch(`${name} ${description}`));
   const columns = [
-    { title: "Setting", cell: ({ name }) => h("code", name) },
+    {
+      title: "Setting",
+      isWide: true,
+      cell: ({ name, description }) => [
+        h("code.name", name),
+        h("p.description", apiMessage(description)),
+      ],
+    },
     {
       title: "Value",
-      isWide: true,
       cell: (one) => [
-        one.value ? h("code", one.value) : h("span.absent", "none"),
-        h("span.muted.gloss", readable(one)),
+        one.value ? h("code.clipped", one.value) : h("span.absent", "none"),
+        h("div.muted.gloss", readable(one)),
       ],
     },
     {
       title: "Source",
+      hint: "Where the value is set: on this topic, on the broker, or nowhere",
       cell: ({ source }) =>
         SOURCES[source] ? chip(...SOURCES[source]) : h("span.muted", "Default"),
     },

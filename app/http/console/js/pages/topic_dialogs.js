@@ -4,6 +4,7 @@ import { post } from "../api.js";
 import { difference, plural, sum } from "../format.js";
 import { link } from "../router.js";
 import { optionalNumber } from "../ui/dialog.js";
+import { apiMessage } from "../ui/widgets.js";
 
 const UNITS_HINT = "Durations and sizes may have units, as in `7d` and `10GiB`.";
 
@@ -65,6 +66,7 @@ export function editSetting({ name }, setting) {
     });
   return {
     title: `Change ${setting.name}`,
+    text: apiMessage(setting.description),
     label: "Save",
     confirm: name,
     values: { source: "topic", value: setting.value },
