@@ -1,15 +1,17 @@
-// The tree of MQTT topics with retained messages or subscriptions. Each open level is one query.
+// The tree of MQTT topic names and subscriptions. Each open level is one query.
 
-import { addressOption } from "../cluster.js";
+import { addressOption, clusterQuery } from "../cluster.js";
 import { h } from "../dom.js";
-import { count, plural, sentence, shortTimestamp } from "../format.js";
+import { count, duration, plural, sentence, shortTimestamp } from "../format.js";
 import { linkHere, navigate, param, recordLink, route } from "../router.js";
 import { query } from "../store.js";
 import { icon } from "../ui/icons.js";
 import { panel, panelLink, split } from "../ui/panel.js";
 import { preview, protocolSections, valueSection } from "../ui/record.js";
-import { table } from "../ui/table.js";
+import { explanations, table, tableFrame } from "../ui/table.js";
 import {
+  apiMessage,
+  breakable,
   chip,
   emptyState,
   figure,
@@ -22,21 +24,40 @@ import {
 
 const PAGE_LEN = 100;
 const INTERVAL_MS = 4000;
-const INDENT_PX = 18;
 const SUBSCRIBERS_SHOWN = 100;
 const HISTORY_LEN = 20;
+const TABLE_PX = 880;
+const TERMS = [
+  [
+    "Latest message",
+    "The last message that was published to this name, or else its retained message",
+  ],
+  ["Last seen", "How long ago a message was published at or below this level"],
+  ["Names", "The topic names at and below this level that have a message in the log"],
+  ["Retained", "The retained messages at and below this level"],
+  ["Subscriptions", "The subscriptions whose filter is at or below this level"],
+];
+// Why names without a retained message may be missing, by the response's `coverage`.
+const COVERAGE = {
+  searching: "Older messages are still being read, so more names may appear.",
+  recent:
+    "There are too many messages to list every name, so the tree has the most recent ones. To see another name, enter it above.",
+  denied:
+    "Names without a retained message are hidden, because `mqtt.replay.enable` is false and you are not a super user.",
+};
 
 export function mqttTreePage() {
   const root = level(null);
   const path = param("path");
   const content = [
     pageHeader("MQTT topic tree", {
-      text: "Retained messages and subscriptions, by topic level.",
+      text: "The names that devices publish to, retained messages and subscriptions, by topic level.",
       actions: nameField(path),
     }),
     root.data &&
       !root.data.is_complete &&
       notice("warn", "A broker is unavailable, so parts of the tree may be missing."),
+    COVERAGE[root.data?.coverage] && notice("info", apiMessage(COVERAGE[root.data.coverage])),
     split(
       h(
         "section.card",
@@ -48,7 +69,7 @@ export function mqttTreePage() {
   return { title: "Topic tree", section: "/mqtt/tree", content };
 }
 
-// A name without a retained message or a subscription is not in the tree, but may have a history.
+// A name that is too old for the tree may still have a history.
 function nameField(path) {
   const label = "Open a topic name";
   return h(
@@ -82,35 +103,29 @@ function openPaths() {
 }
 
 function tree() {
-  return h(
-    "div.scroller",
-    h(
-      "table.tree",
-      h(
-        "thead",
-        h(
-          "tr",
-          h("th", "Topic level"),
-          h("th.wide", "Retained message"),
-          h("th.number", { title: "Retained messages at and below this level" }, "Retained"),
-          h("th.number", { title: "Subscriptions at and below this level" }, "Subscriptions"),
-        ),
-      ),
-      h("tbody", rows(null, 0, openPaths())),
-    ),
+  const heading = h(
+    "tr",
+    h("th", "Topic level"),
+    h("th.wide", "Latest message"),
+    h("th.number", "Last seen"),
+    h("th.number", "Names"),
+    h("th.number", "Retained"),
+    h("th.number", "Subscriptions"),
   );
+  const body = h("tbody", rows(null, 0, openPaths()));
+  return [tableFrame(TABLE_PX, h("table.tree", h("thead", heading), body)), explanations(TERMS)];
 }
 
 // The parameter `more` has one entry for each further page of a level that is shown.
 function rows(path, depth, open) {
   const id = path === null ? "" : `/${path}`;
   const more = route.params.getAll("more");
-  const indent = { paddingLeft: `${depth * INDENT_PX}px` };
+  const indent = { "--depth": depth };
   const remark = (content) =>
     h(
       "tr",
-      { key: `remark ${id}` },
-      h("td", { colspan: 4 }, h("div.line.muted", { style: indent }, h("span.leaf"), content)),
+      { key: `remark ${id}`, style: indent },
+      h("td", { colspan: 6 }, h("div.line.muted", h("span.leaf"), content)),
     );
   const result = [];
   let after = null;
@@ -148,44 +163,62 @@ function row(child, indent, isOpen, open) {
     open: [...new Set(child.has_children ? [...open, path] : open)],
   });
   const isSelected = param("path") === path;
+  const message = child.latest ?? child.preview;
   return h(
     "tr",
-    { key: `level ${path}`, class: isSelected && "selected" },
+    { key: `level ${path}`, class: isSelected && "selected", style: indent },
     h(
       "td",
       h(
         "div.line",
-        { style: indent },
         child.has_children
           ? iconButton(isOpen ? "down" : "right", isOpen ? "Collapse" : "Expand", toggle, {
               "aria-expanded": isOpen,
             })
           : h("span.leaf"),
         h(
-          "a.name.clipped",
+          "a.name",
           {
             ...target,
             title: path,
             "aria-current": isSelected,
             class: ["+", "#"].includes(child.level) && "wildcard",
           },
-          child.level || h("span.absent", "empty level"),
+          child.level ? breakable(child.level) : h("span.absent", "empty level"),
         ),
       ),
     ),
-    h("td.wide", child.preview && h("code", preview(child.preview))),
-    h("td.number", figure(count(child.retained))),
-    h("td.number", figure(count(child.subscriptions))),
+    h("td.wide.excerpt", message && h("code", preview(message))),
+    h("td.number", { "data-label": "Last seen" }, age(child.last_published_ms)),
+    countCell("Names", child.published),
+    countCell("Retained", child.retained),
+    countCell("Subscriptions", child.subscriptions),
   );
+}
+
+function countCell(label, value) {
+  return h(
+    "td.number",
+    { class: value === 0 && "zero", "data-label": label },
+    figure(count(value)),
+  );
+}
+
+// By the cluster's clock, because that of the browser may be wrong.
+function age(timestampMs) {
+  const nowMs = clusterQuery().data?.time_ms;
+  if (timestampMs == null || nowMs == null) return null;
+  const seconds = Math.floor((nowMs - timestampMs) / 1000);
+  return seconds < 1 ? "just now" : `${duration(seconds)} ago`;
 }
 
 function emptyTree() {
   return emptyState({
     icon: "tree",
-    title: "No retained messages or subscriptions",
-    text: "Publish a retained message, or subscribe to a topic filter.",
+    title: "No MQTT messages or subscriptions",
+    text: "Publish a message, or subscribe to a topic filter.",
     commands: [
-      `highwater pub sensors/kitchen 21.5 --retain${addressOption("mqtt")}`,
+      `highwater pub sensors/kitchen 21.5${addressOption("mqtt")}`,
       `highwater sub 'sensors/#'${addressOption("mqtt")}`,
     ],
   });
