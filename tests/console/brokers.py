@@ -25,13 +25,17 @@ class Brokers:
         return cls.with_login(launcher, 3)
 
     @classmethod
-    def with_login(cls, launcher, count=1):
+    def with_login_without_replays(cls, launcher):
+        return cls.with_login(launcher, more={"mqtt.replay.enable": "false"})
+
+    @classmethod
+    def with_login(cls, launcher, count=1, more=None):
         """Brokers with logins and ACLs. Commands run as `admin`."""
         secure = launcher.directory / "secure"
         run(launcher.binary, "secure", "init", secure)
         users = re.search(r'"sasl.initial.users" = "(.*)"', (secure / "broker.toml").read_text())[1]
         settings = {"authorizer.enable": "true", "super.users": "User:admin", "sasl.initial.users": users, "audit.topic.enable": str(count > 1).lower()}
-        cluster = launcher.cluster(count, settings, one_process=True, listeners=LISTENERS[1:], flags=["--kafka", "SASL_PLAINTEXT://127.0.0.1:0"])
+        cluster = launcher.cluster(count, settings | (more or {}), one_process=True, listeners=LISTENERS[1:], flags=["--kafka", "SASL_PLAINTEXT://127.0.0.1:0"])
         return cls(launcher, cluster, ["--user", "admin", "--password-file", secure / "admin.password"])
 
     @classmethod

@@ -17,7 +17,7 @@ REJECTED_CHANGE_STATUSES = (400, 409)
 
 def address(path, /, **params):
     """The fragment of a page's URL."""
-    return f"#{path}?{urlencode(params)}" if params else f"#{path}"
+    return f"#{path}?{urlencode(params, doseq=True)}" if params else f"#{path}"
 
 
 def element(selector):

@@ -8,7 +8,7 @@ PAGES = [
     ("topics", "/topics", {}, ["No topics yet", "highwater topic create"]),
     ("groups", "/groups", {}, ["No consumer groups yet", "highwater consume"]),
     ("sessions", "/mqtt/sessions", {}, ["No MQTT sessions", "highwater sub"]),
-    ("tree", "/mqtt/tree", {}, ["No retained messages or subscriptions", "highwater pub"]),
+    ("tree", "/mqtt/tree", {}, ["No MQTT messages or subscriptions", "highwater pub"]),
     ("clients", "/clients", {}, ["No client is connected"]),
     ("rules", "/mqtt/rules", {}, ["any other name", "mqtt.messages"]),
     ("bridges", "/mqtt/bridges", {}, ["No bridges"]),

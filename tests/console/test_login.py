@@ -60,7 +60,7 @@ def test_a_user_sees_and_does_only_what_the_acls_allow(tab, brokers):
         ("unreadable", "/topic", {"name": "listed", "tab": "messages"}, ["Not authorized"]),
         ("groups", "/groups", {}, ["No consumer groups"]),
         ("sessions", "/mqtt/sessions", {}, ["Not authorized"]),
-        ("tree", "/mqtt/tree", {}, ["No retained messages"]),
+        ("tree", "/mqtt/tree", {}, ["No MQTT messages"]),
         ("messages", "/topic", {"name": "readable", "tab": "messages", "publish": "kafka"}, ["content of readable"]),
     ]:
         tab.go(path, **params)
@@ -74,6 +74,15 @@ def test_a_user_sees_and_does_only_what_the_acls_allow(tab, brokers):
     assert tab.count_of("#publish") == 0
     brokers.run("acl", "allow", "alice", "publish", "mqtt:lamps/#")
     tab.wait("!!document.querySelector('#publish')")
+
+
+def test_without_replays_the_tree_shows_a_user_only_retained_messages(tab, brokers):
+    brokers.run("acl", "allow", "alice", "subscribe", "mqtt:lamps/#")
+    brokers.run("pub", "lamps/past", "on", "-q", 1)
+    brokers.run("pub", "lamps/retained", "on", "--retain", "-q", 1)
+    tab.go("/mqtt/tree", open="lamps")
+    tab.sees("mqtt.replay.enable")
+    tab.rows(lambda rows: [row[0] for row in rows] == ["lamps", "retained"])
 
 
 def test_a_rejected_token_leads_back_to_the_login(tab, brokers):

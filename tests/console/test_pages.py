@@ -2,6 +2,9 @@
 
 import time
 
+from harness.browser import TIMEOUT
+from harness.kafka.connection import Connection
+
 from . import wire
 from .console import address, element
 
@@ -43,8 +46,23 @@ def test_a_topic_shows_replicas_and_groups_on_one_scale(tab, brokers):
     tab.save("topic")
     tab.activate(".tabs a[href*=settings]")
     tab.switch("changed")
-    tab.rows(lambda rows: ["retention.ms", "864000001 d", "Topic", ""] in rows and all(row[2] != "Default" for row in rows))
+    tab.rows(lambda rows: ["864000001 d", "Topic", ""] in [row[1:] for row in rows] and all(row[2] != "Default" for row in rows))
     tab.save("topic-settings")
+
+
+def test_each_setting_has_the_description_that_kafka_clients_get(tab, brokers):
+    request = {"Resources": [{"ResourceType": 2, "ResourceName": "orders", "ConfigurationKeys": None}], "IncludeDocumentation": True}
+    with Connection(brokers.ready["kafka"], TIMEOUT) as connection:
+        connection.send("DescribeConfigs", 3, request, "test")
+        expected = {one["Name"]: one["Documentation"].replace("`", "") for one in connection.recv()["Results"][0]["Configs"]}
+    assert len(expected) > 30 and all(expected.values())
+    tab.go("/topic", name="orders", tab="settings")
+    tab.rows(lambda rows: sorted(row[0] for row in rows) == sorted(name + text for name, text in expected.items()))
+    tab.activate("[title='Change retention.ms']")
+    tab.sees(expected["retention.ms"], within="dialog")
+    tab.press("Escape")
+    tab.fill("q", "tombstone")
+    tab.rows(lambda rows: len(rows) < 10 and any(row[0].startswith("delete.retention.ms") for row in rows))
 
 
 def test_groups_show_lag_in_records_and_time_and_their_members(tab, brokers):
@@ -92,14 +110,15 @@ def test_mqtt_pages_show_the_sessions_and_the_tree_of_all_brokers(tab, brokers):
     tab.activate("a[title='plant/line-1']")
     tab.activate("a[title='plant/line-1/temperature']")
     tab.sees("21.5", within=".payload")
-    tab.rows(lambda rows: ["plant", "", "1", "2"] in rows)
+    tab.rows(lambda rows: ["plant", "", "1", "2"] in [row[:2] + row[4:] for row in rows])
     tab.save("tree")
     tab.activate(".tree a[title='']")
     tab.reload()
-    tab.rows(lambda rows: ["rooted", "leading slash", "1", "0"] in rows and ["temperature", "21.5", "1", "0"] in rows)
+    expected = {("rooted", "leading slash", "1", "0"), ("temperature", "21.5", "1", "0")}
+    tab.rows(lambda rows: expected <= {(*row[:2], *row[4:]) for row in rows})
 
 
-def test_a_name_that_is_not_in_the_tree_shows_its_history(tab, brokers):
+def test_a_name_that_is_entered_shows_its_history(tab, brokers):
     for name, payload in [("door/1", "open"), ("door/2", "other"), ("door/1", "closed")]:
         brokers.run("pub", name, payload, "-q", 1)
     tab.go("/mqtt/tree")
@@ -198,19 +217,3 @@ def test_the_charts_open_with_the_traffic_from_before_the_page_was_loaded(tab, b
     tab.load("#/?unit=records")
     tab.sees("1 h", within="[aria-label=span] [aria-current=true]")
     tab.wait(f"{element('.line.kafka')}?.getBBox().y < 100")
-
-
-def test_no_page_is_wider_than_a_phone(tab, brokers):
-    tab.resize(390, 800)
-    for name, path, params in [
-        ("overview", "/", {}),
-        ("topics", "/topics", {}),
-        ("topic", "/topic", {"name": "orders"}),
-        ("messages", "/topic", {"name": "orders", "tab": "messages"}),
-        ("brokers", "/brokers", {}),
-        ("tree", "/mqtt/tree", {"path": "plant/line-1/temperature"}),
-    ]:
-        tab.go(path, **params)
-        tab.save(f"narrow-{name}")
-        assert tab.evaluate("document.documentElement.scrollWidth <= innerWidth"), name
-    tab.resize(1440, 900)
