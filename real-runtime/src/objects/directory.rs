@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_runtime::ObjectErrorKind;
 
-use super::{Outcome, Store, rejected};
+use super::{Outcome, Store, download, rejected};
 use crate::runtime::os_random;
 
 const TEMPORARY_PREFIX: &str = ".highwater-tmp-";
@@ -38,14 +38,8 @@ impl Store for Directory {
         let start = file
             .seek(SeekFrom::Start(range.start.min(end)))
             .map_err(failure)?;
-        let mut bytes = Vec::new();
-        bytes
-            .try_reserve_exact((end - start) as usize)
-            .map_err(|error| failure(error.into()))?;
-        file.take(end - start)
-            .read_to_end(&mut bytes)
-            .map_err(failure)?;
-        Ok(bytes.into())
+        let len = end - start;
+        download::read_to_end(file.take(len), len as usize).map_err(failure)
     }
 
     fn list(&self, dir: &str) -> Outcome<Vec<(String, u64)>> {

@@ -1,6 +1,6 @@
 //! Sends the requests of `object_store` with `ureq`, on the calling thread.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use ureq::http::{HeaderValue, Method, Request};
 use ureq::{Agent, SendBody};
 
 use super::s3_error::Failure;
-use super::{REQUEST_TIMEOUT, THREADS_MAX};
+use super::{REQUEST_TIMEOUT, THREADS_MAX, download};
 
 /// For the DNS lookup, and again for the connection with its TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -70,8 +70,8 @@ impl Transport {
             SendBody::none()
         };
         let (head, body) = agent.run(Request::from_parts(head, body))?.into_parts();
-        let mut bytes = Vec::new();
         if !head.status.is_success() {
+            let mut bytes = Vec::new();
             body.into_reader()
                 .take(ERROR_BYTES_MAX)
                 .read_to_end(&mut bytes)
@@ -82,13 +82,8 @@ impl Transport {
             ));
         }
         let len = body.content_length().unwrap_or(0).min(RESPONSE_BYTES_MAX);
-        let mut reader = body.into_with_config().limit(RESPONSE_BYTES_MAX).reader();
-        let reserved = bytes
-            .try_reserve_exact(len as usize)
-            .map_err(io::Error::from);
-        reserved
-            .and_then(|()| reader.read_to_end(&mut bytes))
-            .map_err(ureq::Error::from)?;
+        let reader = body.into_with_config().limit(RESPONSE_BYTES_MAX).reader();
+        let bytes = download::read_to_end(reader, len as usize).map_err(ureq::Error::from)?;
         Ok(HttpResponse::from_parts(head, bytes.into()))
     }
 }

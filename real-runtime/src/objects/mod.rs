@@ -3,6 +3,7 @@
 //! Both block. Each client has its own thread pool, whose first thread starts with the first request.
 
 mod directory;
+mod download;
 mod http;
 mod s3;
 mod s3_error;
