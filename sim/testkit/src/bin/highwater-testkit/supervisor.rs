@@ -41,6 +41,8 @@ pub(crate) fn supervise(command: &[String]) -> io::Result<()> {
             while io::stdin().read_exact(&mut [0]).is_ok() {
                 signal_all(leader, libc::SIGTERM);
             }
+            // A kill aims at a moment, and listing the processes takes milliseconds.
+            kill(-leader, libc::SIGKILL);
             // A process may fork between the listing and the signal.
             loop {
                 signal_all(leader, libc::SIGKILL);
