@@ -29,6 +29,7 @@ mod gateway;
 mod history;
 mod json;
 mod listeners;
+mod matching;
 mod node;
 mod operations;
 mod results;

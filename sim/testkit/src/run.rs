@@ -3,7 +3,7 @@
 //! ```text
 //! command <--> gateway --> usage ----> planner --> faults
 //!                 '------> traffic --> checks ---> findings --> report
-//!            final logs and offsets ---^
+//!   final logs and offsets, --check ---^
 //! ```
 
 mod checks;

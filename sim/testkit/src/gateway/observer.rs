@@ -26,6 +26,8 @@ pub(super) trait Observer {
 pub(super) struct Connection<'a> {
     /// Whether the client has closed the socket or sent DISCONNECT.
     pub has_left: Cell<bool>,
+    /// Whether the client has sent records.
+    has_written: Cell<bool>,
     world: &'a World,
     id: u64,
     incarnation: u32,
@@ -37,6 +39,7 @@ impl<'a> Connection<'a> {
         Self {
             incarnation: world.chaos.incarnation(),
             has_left: Cell::new(false),
+            has_written: Cell::new(false),
             world,
             id: world
                 .connection_count
@@ -53,6 +56,11 @@ impl<'a> Connection<'a> {
                 return;
             }
         }
+    }
+
+    /// Whether a fault holds the responses of this connection.
+    pub fn is_stalled(&self) -> bool {
+        self.has_written.get() && self.world.chaos.holds_acknowledgements()
     }
 
     /// Whether the kit has killed the client.

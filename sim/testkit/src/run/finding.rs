@@ -14,29 +14,39 @@ use crate::world::InjectedFault;
 /// The most ranges of offsets that a finding lists.
 const RANGES_MAX: usize = 4;
 
+/// How long before a fault a request may have been sent, and still be hit by it.
+const FLIGHT_TIME: Duration = Duration::from_millis(250);
+
+/// In the order of a report: a kind comes before those that it can cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Kind {
+    ReadAborted,
+    CommitBehind,
+    CommittedEarly,
     Lost,
+    NotStored,
     Duplicated,
     Reordered,
+    Missed,
     Skipped,
     Zombie,
     ProcessedTwice,
-    Missed,
-    RiskySetting,
-    NotStored,
+    CheckFailed,
     Unprocessed,
     Unchecked,
+    RiskySetting,
     Republished,
     Redelivered,
 }
 
-/// Only an error fails a run.
+/// A seed passes only if it has neither of the first two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Severity {
     Error,
+    /// The kit could not judge something. The fix names the option that would decide it.
+    Inconclusive,
     Warning,
     Info,
     Allowed,
@@ -49,10 +59,14 @@ pub(super) struct Finding {
     pub client: String,
     /// A Kafka topic or an MQTT topic filter.
     pub topic: Option<String>,
-    /// Continues a sentence whose subject is the client.
+    /// Continues a sentence whose subject is the client, unless `--check` has failed.
     pub message: String,
     pub records: Option<String>,
-    /// The fault that is nearest to the deciding request.
+    /// Why it happened, if the message does not say that.
+    pub cause: Option<String>,
+    /// The requests of the client and the faults that show the cause, in order.
+    pub steps: Vec<Step>,
+    /// The fault that has hit the deciding request.
     pub fault: Option<String>,
     pub fix: &'static str,
     pub timeline: Option<String>,
@@ -64,6 +78,26 @@ pub(super) struct Finding {
     pub subject: Subject,
 }
 
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Step {
+    /// The brokers' time, as in the timeline.
+    pub seconds: f64,
+    pub text: String,
+}
+
+impl Step {
+    pub fn new(at: Duration, text: impl Into<String>) -> Self {
+        Self {
+            seconds: at.as_secs_f64(),
+            text: text.into(),
+        }
+    }
+
+    pub fn of_fault(fault: &InjectedFault) -> Self {
+        Self::new(fault.effect, format!("fault: {}", fault.text))
+    }
+}
+
 impl Finding {
     pub fn new(kind: Kind, origin: &Origin, message: String, fix: &'static str) -> Self {
         let client = origin.client.to_string();
@@ -72,9 +106,8 @@ impl Finding {
             _ => Actor::Client(client.clone()),
         };
         let severity = match kind {
-            Kind::RiskySetting | Kind::NotStored | Kind::Unprocessed | Kind::Unchecked => {
-                Severity::Warning
-            }
+            Kind::Unprocessed | Kind::Unchecked => Severity::Inconclusive,
+            Kind::RiskySetting => Severity::Warning,
             Kind::Republished | Kind::Redelivered => Severity::Info,
             _ => Severity::Error,
         };
@@ -89,11 +122,20 @@ impl Finding {
             topic: None,
             message,
             records: None,
+            cause: None,
+            steps: Vec::new(),
             fault: None,
             fix,
             timeline: None,
             at: origin.at,
             subject: actor.into(),
+        }
+    }
+
+    pub fn sentence(&self) -> String {
+        match self.kind {
+            Kind::CheckFailed => self.message.clone(),
+            _ => format!("client {:?} {}", self.client, self.message),
         }
     }
 
@@ -122,14 +164,33 @@ impl Finding {
         self
     }
 
-    /// Names the one of `faults` that is nearest in time.
-    pub fn with_fault<'a>(mut self, faults: impl IntoIterator<Item = &'a InjectedFault>) -> Self {
-        let distance = |it: &&InjectedFault| self.at.abs_diff(self.at.clamp(it.start, it.end));
-        self.fault = faults
-            .into_iter()
-            .min_by_key(distance)
-            .map(|it| it.text.clone());
+    /// Says that the records are only some of those named.
+    pub fn among_its_records(mut self) -> Self {
+        self.records = self.records.map(|records| format!("among {records}"));
         self
+    }
+
+    pub fn with_fault(mut self, fault: Option<&InjectedFault>) -> Self {
+        self.fault = fault.map(|fault| fault.text.clone());
+        self
+    }
+
+    pub fn with_steps(mut self, steps: impl IntoIterator<Item = Step>) -> Self {
+        self.steps.extend(steps);
+        self.steps.sort_by(|a, b| a.seconds.total_cmp(&b.seconds));
+        self
+    }
+}
+
+/// The fault that a request at this time has met.
+pub(super) fn fault_at(faults: &[InjectedFault], at: Duration) -> Option<&InjectedFault> {
+    let mut later = faults.iter().filter(|fault| fault.end >= at);
+    later.next().filter(|fault| fault.start <= at + FLIGHT_TIME)
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.3} s  {}", self.seconds, self.text)
     }
 }
 

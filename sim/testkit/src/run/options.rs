@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use super::checks::{Guarantee, Matching, Pipeline, Route};
+use super::checks::{Declarations, Guarantee, Pipeline, Route};
 use super::finding::Kind;
 use crate::Topic;
+use crate::matching::Matching;
 use crate::world::FaultKind;
 
 /// What to run, which faults to inject, and what to report.
@@ -42,12 +43,16 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "600")]
     pub(super) timeout: Duration,
 
-    /// Also kill the command with SIGKILL, and start it again
+    /// Also kill the command with SIGKILL, above all just before and after a commit, and start it again
     #[arg(long)]
     pub(super) kill: bool,
     /// How long a broker or an MQTT subscriber stays away at least
     #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "1")]
     pub(super) outage: Duration,
+    /// How long all writes fail. To test the handling of delivery errors, exceed the producer's
+    /// delivery timeout
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "8")]
+    pub(super) write_outage: Duration,
     /// Leave out these faults
     #[arg(long, value_name = "FAULT", value_delimiter = ',')]
     pub(super) without: Vec<FaultKind>,
@@ -61,9 +66,15 @@ pub struct Options {
     /// Each record of the topic INPUT gives exactly one in OUTPUT
     #[arg(long, value_name = "INPUT:OUTPUT[:GROUP]")]
     exactly_once: Vec<Route>,
-    /// How outputs are compared with inputs
+    /// What an output has in common with its input: `key`, or `field:NAME` of a JSON value.
+    /// `count` compares only the totals
     #[arg(long = "match", value_name = "BY", default_value = "count")]
-    matching: Matching,
+    pub(super) matching: Matching,
+    /// A shell command that runs last, and fails the seed unless it exits with 0. The file
+    /// HIGHWATER_RECORDS has the stored records as JSON lines. If it prints `missing ID` or
+    /// `repeated ID` with the id of a record, the report explains what happened to that record
+    #[arg(long, value_name = "COMMAND")]
+    pub(super) check: Option<String>,
     /// These kinds of findings do not fail the run
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     pub(super) allow: Vec<Kind>,
@@ -92,6 +103,14 @@ pub(super) enum Format {
 }
 
 impl Options {
+    pub(super) fn declarations(&self) -> Declarations<'_> {
+        Declarations {
+            pipelines: self.pipelines().collect(),
+            has_check: self.check.is_some(),
+            has_kill: self.kill,
+        }
+    }
+
     pub(super) fn pipelines(&self) -> impl Iterator<Item = Pipeline<'_>> {
         let at_least_once = self
             .at_least_once
@@ -103,11 +122,7 @@ impl Options {
             .map(|it| (it, Guarantee::ExactlyOnce));
         at_least_once
             .chain(exactly_once)
-            .map(|(route, guarantee)| Pipeline {
-                route,
-                guarantee,
-                matching: self.matching,
-            })
+            .map(|(route, guarantee)| Pipeline { route, guarantee })
     }
 }
 

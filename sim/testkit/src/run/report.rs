@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Serialize;
 use serde_json::json;
 
-use super::finding::{Finding, Severity, counted};
+use super::finding::{Finding, Kind, Severity, counted};
 use super::options::Format;
 
 /// How many further findings with the same cause and seed the text shows.
@@ -44,6 +44,8 @@ pub(super) struct SeedReport {
     pub faults: Vec<String>,
     /// The file with the command's output.
     pub log: String,
+    /// The last lines of the output of `--check`.
+    pub check_output: Vec<String>,
     pub repeat: String,
 }
 
@@ -60,14 +62,13 @@ impl Problem {
 
 impl SeedReport {
     pub fn status(&self) -> Status {
-        if self
-            .findings
-            .iter()
-            .any(|it| it.severity == Severity::Error)
-        {
-            return Status::Findings;
+        let worst = self.findings.iter().map(|finding| finding.severity).min();
+        match (worst, &self.problem) {
+            (Some(Severity::Error), _) => Status::Findings,
+            (_, Some(problem)) => problem.status,
+            (Some(Severity::Inconclusive), None) => Status::Inconclusive,
+            (_, None) => Status::Passed,
         }
-        self.problem.as_ref().map_or(Status::Passed, |it| it.status)
     }
 }
 
@@ -149,13 +150,7 @@ fn text(seeds: &[SeedReport]) -> String {
 
 fn describe(seed: &SeedReport, finding: &Finding, seed_count: usize) -> Vec<String> {
     let mut lines = Vec::new();
-    let Finding {
-        severity,
-        kind,
-        client,
-        message,
-        ..
-    } = finding;
+    let Finding { severity, kind, .. } = finding;
     let count = counted(seed_count, "seed");
     let example = if seed_count > 1 {
         &format!(", such as seed {}", seed.seed)
@@ -163,7 +158,8 @@ fn describe(seed: &SeedReport, finding: &Finding, seed_count: usize) -> Vec<Stri
         ""
     };
     lines.push(format!(
-        "{severity}[{kind}] in {count}{example}: client {client:?} {message}"
+        "{severity}[{kind}] in {count}{example}: {}",
+        finding.sentence()
     ));
     let same_cause = seed
         .findings
@@ -171,22 +167,30 @@ fn describe(seed: &SeedReport, finding: &Finding, seed_count: usize) -> Vec<Stri
         .filter(|it| cause(it) == cause(finding));
     let mut others = same_cause.skip(1);
     for it in others.by_ref().take(OTHERS_MAX) {
-        lines.push(field(
-            "also",
-            &format!("client {:?} {}", it.client, it.message),
-        ));
+        lines.push(field("also", &it.sentence()));
     }
     if let more @ 1.. = others.count() {
         lines.push(field("also", &format!("{more} more; see --format json")));
     }
-    if finding.timeline.is_some() {
+    if *severity > Severity::Warning {
+        return lines;
+    }
+    lines.extend(finding.cause.iter().map(|cause| field("cause", cause)));
+    lines.push(field("fix", finding.fix));
+    if let Some(timeline) = &finding.timeline {
+        lines.extend(
+            finding
+                .steps
+                .iter()
+                .map(|step| field("step", &step.to_string())),
+        );
         lines.extend(finding.records.iter().map(|it| field("records", it)));
         lines.extend(finding.fault.iter().map(|it| field("fault", it)));
-        lines.push(field("fix", finding.fix));
-        lines.extend(finding.timeline.iter().map(|it| field("timeline", it)));
+        if *kind == Kind::CheckFailed {
+            lines.extend(seed.check_output.iter().map(|line| format!("    | {line}")));
+        }
+        lines.push(field("timeline", timeline));
         lines.push(field("repeat", &seed.repeat));
-    } else if *severity == Severity::Warning {
-        lines.push(field("fix", finding.fix));
     }
     lines
 }
@@ -218,6 +222,10 @@ fn junit(seeds: &[SeedReport]) -> String {
                 format!(r#"<failure message="{message}">{body}</failure>"#)
             }
             (_, Some(it)) => format!(r#"<error message="{}">{body}</error>"#, escape(&it.message)),
+            (Status::Inconclusive, None) => {
+                let message = body.lines().next().unwrap_or_default();
+                format!(r#"<error message="{message}">{body}</error>"#)
+            }
             (_, None) => format!("<system-out>{body}</system-out>"),
         };
         let number = seed.seed;
@@ -253,6 +261,7 @@ mod tests {
     fn the_text_shows_or_counts_each_finding_of_a_seed() {
         let finding = |it| Finding::new(Kind::Missed, &Origin::default(), format!("gap {it}"), "");
         let text = text(&[SeedReport {
+            check_output: Vec::new(),
             seed: 0,
             findings: (0..6).map(finding).collect(),
             problem: None,

@@ -1,6 +1,8 @@
 //! Runs the command against one cluster, in a task of that cluster.
 
+mod check;
 mod command;
+mod waiting;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +12,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use highwater_timeline::Violation;
 
-use super::checks::Evidence;
+use super::checks::{Ending, Evidence};
 use super::finding::{Finding, Kind, Severity};
 use super::options::{Options, repeat_command};
 use super::report::{Problem, SeedReport, Status};
@@ -22,6 +24,8 @@ use crate::{Addresses, Error, Result};
 /// Long enough for a healthy cluster to apply the last requests and write transaction markers.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
+const CONNECT_ADVICE: &str = "it must read KAFKA_BOOTSTRAP_SERVERS or MQTT_URL, or use the fixed ports of --kafka-port or --mqtt-port";
+
 pub(super) struct Seed {
     pub number: u64,
     pub world: Rc<World>,
@@ -31,28 +35,27 @@ pub(super) struct Seed {
 
 impl Seed {
     pub async fn run(self) -> Result<SeedReport> {
-        let log = self.path(".log");
-        fs::create_dir_all(&self.options.output)
-            .and_then(|()| fs::write(&log, ""))
-            .map_err(cannot_write(&log))?;
-        let pages = Kind::value_variants()
-            .iter()
-            .map(|it| format!("-{it}.html"));
-        for suffix in pages.chain([".html".to_owned()]) {
-            // An earlier run may have left it.
-            let _ = fs::remove_file(self.path(&suffix));
+        self.prepare_output()?;
+        self.world.traffic.replace(Some(Traffic {
+            matching: self.options.matching.clone(),
+            ..Traffic::default()
+        }));
+        let (ending, mut problem) = match self.set_up().await? {
+            None => self.supervise().await?,
+            problem => (Ending::Failed, problem),
+        };
+        let evidence = self.collect(ending).await?;
+        let (mut findings, reasons) = self.judge(&evidence);
+        if problem.is_none() && self.has_connected(&evidence) {
+            match self.run_check(&evidence).await? {
+                Ok(more) => findings.extend(more),
+                Err(failure) => problem = Some(failure),
+            }
         }
-        self.world.traffic.replace(Some(Traffic::default()));
-        let mut problem = self.set_up().await?;
-        if problem.is_none() {
-            problem = self.supervise().await?;
-        }
-        let evidence = self.collect().await?;
-        let (mut findings, reasons) = self.check(&evidence);
         for reason in reasons {
             match &mut problem {
                 None => problem = Some(Problem::new(Status::Inconclusive, reason)),
-                Some(it) if it.status == Status::Failed => {}
+                Some(it) if it.status == Status::Failed || it.message == reason => {}
                 Some(it) => it.message = format!("{}\n  also:     {reason}", it.message),
             }
         }
@@ -63,7 +66,8 @@ impl Seed {
             finding.severity = Severity::Allowed;
         }
         findings.sort_by_key(|it| (it.severity, it.kind, it.at));
-        for same_kind in findings.chunk_by_mut(|a, b| a.kind == b.kind) {
+        for same_kind in findings.chunk_by_mut(|a, b| (a.kind, a.severity) == (b.kind, b.severity))
+        {
             self.link_timeline(same_kind)?;
         }
         if let Some(problem) = &mut problem {
@@ -73,47 +77,56 @@ impl Seed {
                 .history
                 .page(&self.world, title, Some(problem.message.clone()));
             problem.timeline = self.save(".html", &page)?;
-            if problem.status != Status::Inconclusive {
-                problem.output = last_lines(&log);
+            if problem.status != Status::Inconclusive && problem.output.is_empty() {
+                problem.output = last_lines(&self.path(".log"));
             }
         }
-        let note = "the command was not killed, so a commit ahead of its output may go unnoticed; add --kill";
+        let note = "records that a client never sent were not checked; to check them, add --check";
+        let is_declared = self.options.check.is_some() || self.options.pipelines().next().is_some();
         Ok(SeedReport {
-            note: (!self.options.kill && self.options.pipelines().next().is_some()).then_some(note),
+            note: (!is_declared).then_some(note),
             seconds: self.world.clock.elapsed().as_secs_f64(),
             seed: self.number,
             findings,
             problem,
             faults: evidence.faults.into_iter().map(|it| it.text).collect(),
-            log: log.display().to_string(),
+            log: self.path(".log").display().to_string(),
+            check_output: last_lines(&self.path("-check.log")),
             repeat: repeat_command(self.number),
         })
     }
 
+    /// Removes what an earlier run of this seed has left.
+    fn prepare_output(&self) -> Result<()> {
+        let pages = Kind::value_variants()
+            .iter()
+            .map(|kind| format!("-{kind}.html"));
+        let files = [".html", ".log", "-check.log", "-records.jsonl"].map(str::to_owned);
+        for suffix in pages.chain(files) {
+            let _ = fs::remove_file(self.path(&suffix));
+        }
+        let (directory, log) = (self.path(""), self.path(".log"));
+        let _ = fs::remove_dir_all(&directory);
+        fs::create_dir_all(&self.options.output)
+            .and_then(|()| fs::create_dir(&directory))
+            .map_err(cannot_write(&directory))?;
+        fs::write(&log, "").map_err(cannot_write(&log))
+    }
+
+    fn has_connected(&self, evidence: &Evidence) -> bool {
+        self.world.connection_count.get() > evidence.traffic.first_connection
+    }
+
     /// Returns the findings, and the reasons why there is no verdict.
-    fn check(&self, evidence: &Evidence) -> (Vec<Finding>, Vec<String>) {
+    fn judge(&self, evidence: &Evidence) -> (Vec<Finding>, Vec<String>) {
         let options = &self.options;
-        if self.world.connection_count.get() == evidence.traffic.first_connection {
-            let reason = "the command never connected; it must read KAFKA_BOOTSTRAP_SERVERS or MQTT_URL, \
-                or use the fixed ports of --kafka-port or --mqtt-port";
-            return (Vec::new(), vec![reason.to_owned()]);
-        }
-        let mut findings = evidence.findings();
-        findings
-            .extend(evidence.undeclared(&Vec::from_iter(options.pipelines().map(|it| it.route))));
-        let mut reasons = Vec::new();
-        for pipeline in options.pipelines() {
-            match pipeline.check(evidence) {
-                Ok(more) => findings.extend(more),
-                Err(why) => reasons.push(why),
-            }
-        }
-        let is_unfinished = findings.iter().any(|it| it.kind == Kind::Unprocessed);
-        if is_unfinished && !options.allow.contains(&Kind::Unprocessed) {
-            reasons.push(
-                "declared input was left unprocessed; --allow unprocessed accepts that".into(),
+        if !self.has_connected(evidence) {
+            return (
+                Vec::new(),
+                vec![format!("the command never connected; {CONNECT_ADVICE}")],
             );
         }
+        let (findings, mut reasons) = evidence.judge(&options.declarations());
         if !evidence.has_checked_records() {
             let reason = "nothing was checked: the logs have no record that the command wrote or received; \
                 see its output, or write input with --setup";
@@ -127,8 +140,9 @@ impl Seed {
         (findings, reasons)
     }
 
-    async fn collect(&self) -> Result<Evidence> {
+    async fn collect(&self, ending: Ending) -> Result<Evidence> {
         let world = &self.world;
+        let exited_at = world.runtime.mono();
         // An isolated leader loses its records only if the fault lasts until the failover.
         while world.chaos.is_active() {
             world.advance(SETTLE_TIME).await?;
@@ -137,21 +151,29 @@ impl Seed {
         world.advance(SETTLE_TIME).await?;
         let traffic = world.traffic.take().expect("the traffic is recorded");
         Ok(Evidence {
-            stored: Stored::read(world, &traffic.groups).await?,
+            stored: Stored::read(world, &traffic.groups, &traffic.matching).await?,
             traffic,
             faults: world.chaos.injected.take(),
+            ending,
+            exited_at,
         })
     }
 
     /// The findings of one kind share a page, which explains the first.
     fn link_timeline(&self, findings: &mut [Finding]) -> Result<()> {
         let first = &findings[0];
-        if first.severity != Severity::Error && first.kind != Kind::Unprocessed {
+        if first.severity != Severity::Error
+            && (first.kind, first.severity) != (Kind::Unprocessed, Severity::Inconclusive)
+        {
             return Ok(());
         }
+        // The page shows this above the brokers' steps.
+        let mut lines = vec![first.sentence()];
+        lines.extend(first.cause.iter().map(|cause| format!("Cause: {cause}.")));
+        lines.extend(first.steps.iter().map(ToString::to_string));
         let violation = Violation {
             property: first.kind.to_string(),
-            detail: format!("client {:?} {}", first.client, first.message),
+            detail: lines.join("\n"),
             subject: first.subject.clone(),
             since: Some(first.at),
         };

@@ -6,6 +6,7 @@ use std::ops::Range;
 use highwater_protocol_kafka::batch::{WireBatch, attribute};
 use highwater_types::TopicId;
 
+use crate::matching::Matching;
 use crate::traffic::Fingerprint;
 use crate::world::{Isolation, World};
 use crate::{CommittedOffset, Result};
@@ -33,6 +34,8 @@ pub(super) struct Log {
     pub offsets: Range<i64>,
     /// By offset; without markers, and the records of aborted and open transactions.
     pub records: Vec<(i64, Fingerprint)>,
+    /// The records of aborted transactions, by offset.
+    pub aborted: Vec<(i64, Fingerprint)>,
     /// Includes what `records` omits.
     pub record_count: i64,
     /// The records of open transactions, by producer id.
@@ -43,7 +46,11 @@ pub(super) struct Log {
 pub(super) type Position = (i32, i64);
 
 impl Stored {
-    pub async fn read(world: &World, groups: &BTreeSet<String>) -> Result<Self> {
+    pub async fn read(
+        world: &World,
+        groups: &BTreeSet<String>,
+        matching: &Matching,
+    ) -> Result<Self> {
         let mut stored = Self::default();
         for group in groups {
             stored
@@ -54,12 +61,14 @@ impl Stored {
             let mut logs = Vec::new();
             for index in 0..topic.partitions.len() as i32 {
                 // With `read_committed`, an open transaction would hide all later records.
-                let add =
-                    |log: &mut Log, batches: Vec<_>, _| batches.iter().for_each(|it| log.add(it));
+                let add = |log: &mut Log, batches: Vec<_>, _| {
+                    batches.iter().for_each(|it| log.add(it, matching))
+                };
                 let (mut log, offsets) = world
                     .scan(&topic.name, index, Isolation::Uncommitted, add)
                     .await?;
                 log.records.sort_unstable();
+                log.aborted.sort_unstable();
                 logs.push(Log { offsets, ..log });
             }
             let name = topic.name.to_string();
@@ -67,12 +76,26 @@ impl Stored {
         }
         Ok(stored)
     }
+
+    pub fn topic(&self, name: &str) -> Option<(TopicId, &StoredTopic)> {
+        let (id, topic) = self.topics.iter().find(|(_, topic)| topic.name == name)?;
+        Some((*id, topic))
+    }
 }
 
 impl StoredTopic {
     pub fn records(&self) -> impl Iterator<Item = (Position, Fingerprint)> {
         let logs = self.logs.iter().zip(0..);
         logs.flat_map(|(log, index)| log.records.iter().map(move |it| ((index, it.0), it.1)))
+    }
+
+    pub fn get(&self, (partition, offset): Position) -> Option<Fingerprint> {
+        self.logs.get(usize::try_from(partition).ok()?)?.get(offset)
+    }
+
+    /// The [`Fingerprint::content`] of all records.
+    pub fn contents(&self) -> BTreeSet<u64> {
+        self.records().map(|(_, record)| record.content).collect()
     }
 
     /// Whether retention, DeleteRecords and compaction have removed nothing.
@@ -86,13 +109,13 @@ impl StoredTopic {
 }
 
 impl Log {
-    pub fn add(&mut self, batch: &WireBatch) {
+    pub fn add(&mut self, batch: &WireBatch, matching: &Matching) {
         self.record_count += batch.records.len() as i64;
         let producer = batch.header.producer_id;
         let records = batch
             .records
             .iter()
-            .map(|it| (it.offset, Fingerprint::of(it)));
+            .map(|it| (it.offset, matching.fingerprint_of(it)));
         if batch.is_control() {
             let ended = self.open.remove(&producer).unwrap_or_default();
             if batch
@@ -101,6 +124,8 @@ impl Log {
                 .any(|it| it.key.as_deref() == Some(COMMIT_MARKER))
             {
                 self.records.extend(ended);
+            } else {
+                self.aborted.extend(ended);
             }
         } else if batch.header.attributes & attribute::TRANSACTIONAL != 0 {
             self.open.entry(producer).or_default().extend(records);

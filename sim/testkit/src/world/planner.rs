@@ -17,14 +17,23 @@ const REPEAT_DELAY: Duration = Duration::from_secs(3);
 /// The most successful requests between the first faults.
 const PROGRESS_MAX: u64 = 4;
 
+/// How often a kill is repeated if the risky moment is known only roughly.
+const KILLS_MAX: u32 = 3;
+
+/// Longer than the clients' default `auto.commit.interval.ms`.
+pub(super) const COMMIT_WAIT: Duration = Duration::from_secs(6);
+
 /// A request that faults can aim at.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Trigger {
     Produce,
     Publish,
     Fetch,
-    /// Commits offsets or a transaction, or acknowledges a delivery.
+    /// Commits new offsets outside a transaction, or acknowledges a delivery.
     Commit,
+    /// Adds offsets to a transaction.
+    SendOffsets,
+    CommitTransaction,
     /// MQTT's CONNECT.
     Connect,
 }
@@ -33,8 +42,12 @@ pub(crate) enum Trigger {
 pub(crate) enum FaultKind {
     /// Apply a request, and close the connection in place of the response
     DropResponse,
-    /// Reject a Produce request with a retriable error, and apply those behind it
+    /// Reject a Produce request and apply those behind it, or the offsets of a transaction
     Reject,
+    /// Reject all writes for the time of --write-outage
+    Unavailable,
+    /// Apply all writes, and hold their responses for the time of --write-outage
+    Stall,
     /// Cut a leader off from the other brokers until it is replaced
     Isolate,
     /// Kill, stop, pause or power off a leader or coordinator until it is replaced
@@ -45,23 +58,62 @@ pub(crate) enum FaultKind {
     Evict,
     /// Close the connections of the MQTT subscribers
     Disconnect,
+    /// Kills the command, and discards the request.
     #[value(skip)]
     KillCommand,
+    /// Kills the command, and applies its commit.
+    #[value(skip)]
+    KillAfterCommit,
 }
 
-const FAULTS: [(FaultKind, &[Trigger]); 8] = {
-    use Trigger::{Commit, Fetch, Produce, Publish};
+impl FaultKind {
+    pub fn is_kill(self) -> bool {
+        matches!(self, Self::KillCommand | Self::KillAfterCommit)
+    }
+}
+
+const FAULTS: [(FaultKind, &[Trigger]); 11] = {
+    use Trigger::{Commit, CommitTransaction, Fetch, Produce, Publish, SendOffsets};
     [
-        (FaultKind::DropResponse, &[Produce, Publish, Fetch, Commit]),
-        (FaultKind::Reject, &[Produce]),
+        (
+            FaultKind::DropResponse,
+            &[Produce, Publish, Fetch, Commit, CommitTransaction],
+        ),
+        (FaultKind::Reject, &[Produce, SendOffsets]),
+        (FaultKind::Unavailable, &[Produce, Publish]),
+        (FaultKind::Stall, &[Produce, Publish]),
         (FaultKind::Isolate, &[Produce, Publish]),
-        (FaultKind::Failover, &[Produce, Publish, Fetch, Commit]),
+        (
+            FaultKind::Failover,
+            &[Produce, Publish, Fetch, Commit, CommitTransaction],
+        ),
         (FaultKind::Degrade, &[Produce, Publish, Fetch]),
-        (FaultKind::Evict, &[Produce, Publish, Fetch, Commit]),
+        (
+            FaultKind::Evict,
+            &[Produce, Publish, Fetch, Commit, SendOffsets],
+        ),
         (FaultKind::Disconnect, &[Produce, Publish, Commit]),
-        (FaultKind::KillCommand, &[Produce, Publish, Fetch, Commit]),
+        (
+            FaultKind::KillCommand,
+            &[Produce, Publish, Fetch, Commit, CommitTransaction],
+        ),
+        (FaultKind::KillAfterCommit, &[Commit, CommitTransaction]),
     ]
 };
+
+/// How soon a fault is injected for the first time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    /// A setting that the requests show loses or repeats records with this fault.
+    Setting,
+    /// The client library passes the error to the application, which must handle it.
+    ErrorHandling,
+    /// A commit and the work that it stands for are not atomic. After an eviction, a kill would lose
+    /// only records that were already processed.
+    Kill,
+    Eviction,
+    Other,
+}
 
 /// What the gateways have seen of the clients.
 #[derive(Default)]
@@ -89,15 +141,28 @@ impl Usage {
         self.progress.get_or_insert((now, 0)).1 += 1;
     }
 
-    /// Whether the fault is the one that loses or repeats records with this usage.
-    fn is_exposed_to(&self, kind: FaultKind) -> bool {
+    fn priority(&self, kind: FaultKind, trigger: Trigger) -> Priority {
         let has = |risk| self.risks.contains(&risk);
-        match kind {
-            FaultKind::Isolate => has(Risk::AcksZero) || has(Risk::AcksOne),
-            FaultKind::DropResponse | FaultKind::Reject => has(Risk::NoIdempotence),
-            FaultKind::Disconnect => has(Risk::CleanSession),
-            FaultKind::Evict | FaultKind::KillCommand => self.session_timeout.is_some(),
-            FaultKind::Failover | FaultKind::Degrade => false,
+        let is_consumer = self.session_timeout.is_some() || !self.subscribers.is_empty();
+        match (kind, trigger) {
+            (FaultKind::Isolate, _) if has(Risk::AcksZero) || has(Risk::AcksOne) => {
+                Priority::Setting
+            }
+            (FaultKind::DropResponse | FaultKind::Reject, Trigger::Produce)
+                if has(Risk::NoIdempotence) =>
+            {
+                Priority::Setting
+            }
+            (FaultKind::Disconnect, _) if has(Risk::CleanSession) => Priority::Setting,
+            (FaultKind::Unavailable, _) | (FaultKind::Reject, Trigger::SendOffsets) => {
+                Priority::ErrorHandling
+            }
+            // If the library retries for longer than the outage, the application sees neither.
+            (FaultKind::Stall, _) if !is_consumer => Priority::ErrorHandling,
+            (_, Trigger::Commit) if kind.is_kill() => Priority::Kill,
+            (FaultKind::KillCommand, Trigger::Produce | Trigger::Publish) => Priority::Kill,
+            (FaultKind::Evict, _) => Priority::Eviction,
+            _ => Priority::Other,
         }
     }
 }
@@ -107,6 +172,9 @@ pub(super) struct Planner {
     candidates: Vec<Candidate>,
     /// The progress that the next fault waits for.
     progress_min: u64,
+    /// How long the clients work before a kill that no request gives a reason for.
+    kill_delay: Duration,
+    has_committed: bool,
     last_fault: Option<Duration>,
     pub rng: SimRng,
 }
@@ -114,7 +182,8 @@ pub(super) struct Planner {
 struct Candidate {
     kind: FaultKind,
     trigger: Trigger,
-    round: u32,
+    /// How often it was injected.
+    count: u32,
 }
 
 impl Planner {
@@ -123,15 +192,13 @@ impl Planner {
         let mut candidates = Vec::new();
         for (kind, triggers) in FAULTS.into_iter().filter(|it| !excluded.contains(&it.0)) {
             for &trigger in triggers {
-                // Consumers fetch all the time, and would leave no turn to writes and commits.
-                let round = u32::from(trigger == Trigger::Fetch && kind != FaultKind::DropResponse);
                 let index = between(&mut rng, 0, candidates.len() as u64) as usize;
                 candidates.insert(
                     index,
                     Candidate {
                         kind,
                         trigger,
-                        round,
+                        count: 0,
                     },
                 );
             }
@@ -139,6 +206,8 @@ impl Planner {
         Self {
             candidates,
             progress_min: 0,
+            kill_delay: kill_delay(&mut rng),
+            has_committed: false,
             last_fault: None,
             rng,
         }
@@ -152,32 +221,73 @@ impl Planner {
         usage: &Usage,
         is_possible: impl Fn(FaultKind) -> bool,
     ) -> Option<FaultKind> {
-        let (since, count) = usage.progress.unwrap_or((now, 0));
+        self.has_committed |= matches!(trigger, Trigger::Commit | Trigger::SendOffsets);
+        let (since, progress) = usage.progress.unwrap_or((now, 0));
         let undisturbed = now - since;
-        if count < self.progress_min && undisturbed < REPEAT_DELAY {
-            return None;
-        }
         let delay = REPEAT_DELAY.max(since.saturating_sub(self.last_fault.unwrap_or(since)));
-        let candidates = self.candidates.iter_mut();
-        let chosen = candidates
-            .filter(|it| it.trigger == trigger && delay * it.round <= undisturbed)
-            .filter(|it| !(it.kind == FaultKind::Evict && usage.is_evicted))
-            .filter(|it| is_possible(it.kind))
-            .min_by_key(|it| {
-                let is_exposed = usage.is_exposed_to(it.kind);
-                // After an eviction, a kill would lose only records that already have an output.
-                let is_urgent = is_exposed && it.kind == FaultKind::KillCommand;
-                (it.round, !is_exposed, !is_urgent)
-            })?;
-        chosen.round = match chosen.kind {
-            // A program that starts from the beginning each time must be able to finish.
-            FaultKind::KillCommand => u32::MAX,
-            _ => chosen.round + 1,
+        let awaits_commit = !self.has_committed && is_possible(FaultKind::KillAfterCommit);
+        let priority = |candidate: &Candidate| match candidate.count {
+            0 => usage.priority(candidate.kind, trigger),
+            _ => Priority::Other,
         };
+        let is_due = |candidate: &Candidate| {
+            // A program may send few requests of the kind that a fault aims at.
+            let progress_min = match priority(candidate) {
+                Priority::Eviction | Priority::Other => self.progress_min,
+                _ => self.progress_min.min(1),
+            };
+            (progress >= progress_min || undisturbed >= REPEAT_DELAY)
+                && self
+                    .wait_of(candidate, delay, awaits_commit)
+                    .is_some_and(|wait| wait <= undisturbed)
+        };
+        let (index, _) = (self.candidates.iter().enumerate())
+            .filter(|(_, candidate)| candidate.trigger == trigger && is_due(candidate))
+            .filter(|(_, candidate)| !(candidate.kind == FaultKind::Evict && usage.is_evicted))
+            .filter(|(_, candidate)| is_possible(candidate.kind))
+            .min_by_key(|(_, candidate)| (candidate.count, priority(candidate)))?;
+        self.candidates[index].count += 1;
         self.progress_min = between(&mut self.rng, 1, PROGRESS_MAX);
+        self.kill_delay = kill_delay(&mut self.rng);
         self.last_fault = Some(now);
-        Some(chosen.kind)
+        Some(self.candidates[index].kind)
     }
+
+    /// How long the clients must have worked undisturbed before the fault; `None` for never again.
+    fn wait_of(
+        &self,
+        candidate: &Candidate,
+        delay: Duration,
+        awaits_commit: bool,
+    ) -> Option<Duration> {
+        let Candidate {
+            kind,
+            trigger,
+            count,
+        } = *candidate;
+        match (kind, trigger) {
+            (FaultKind::KillAfterCommit, Trigger::Commit) => (count < KILLS_MAX).then_some(Duration::ZERO),
+            // If the offsets are in a database, no request shows the risky moment.
+            (FaultKind::KillCommand, Trigger::Fetch) => {
+                let count_max = if self.has_committed { 1 } else { KILLS_MAX };
+                (count < count_max).then_some(self.kill_delay)
+            }
+            // A program that starts from the beginning each time must be able to finish.
+            (FaultKind::KillCommand | FaultKind::KillAfterCommit, _)
+            // These take long, and a second one tests nothing new.
+            | (FaultKind::Unavailable | FaultKind::Stall, _) => (count == 0).then_some(Duration::ZERO),
+            (FaultKind::DropResponse, _) => Some(delay * count),
+            // The first auto-commit must not fall into a fault, because a kill aims at it.
+            (_, Trigger::Fetch) if awaits_commit => Some(COMMIT_WAIT + delay * count),
+            // Consumers fetch all the time, and would leave no turn to writes and commits.
+            (_, Trigger::Fetch) => Some(delay * (count + 1)),
+            _ => Some(delay * count),
+        }
+    }
+}
+
+fn kill_delay(rng: &mut SimRng) -> Duration {
+    Duration::from_millis(between(rng, 500, REPEAT_DELAY.as_millis() as u64))
 }
 
 #[cfg(test)]
@@ -203,7 +313,7 @@ mod tests {
     #[test]
     fn a_short_program_gets_each_possible_fault_once_in_the_order_of_the_seed() {
         let of = |seed| faults(seed, Usage::default(), true);
-        assert_eq!(of(1).len(), FAULTS.len() - 2);
+        assert_eq!(of(1).len(), FAULTS.len() - 3);
         assert_eq!(of(1), of(1));
         assert_ne!(of(1), of(2));
     }
@@ -223,6 +333,25 @@ mod tests {
         assert_eq!([39, 40].map(|it| is_due(it, &usage)), [false, true]);
         usage.is_evicted = true;
         assert!(!is_due(1000, &usage));
+    }
+
+    #[test]
+    fn the_first_two_commits_get_a_kill_on_either_side() {
+        for seed in 0..10 {
+            let mut planner = Planner::new(seed, &[]);
+            let mut usage = Usage::default();
+            usage.add_progress(Duration::ZERO);
+            let faults =
+                [(); 2].map(|()| planner.choose(Duration::ZERO, Trigger::Commit, &usage, |_| true));
+            assert!(
+                faults.contains(&Some(FaultKind::KillCommand)),
+                "seed {seed}"
+            );
+            assert!(
+                faults.contains(&Some(FaultKind::KillAfterCommit)),
+                "seed {seed}"
+            );
+        }
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Observes the writes, fetches, commits and group membership of a Kafka connection.
 
+mod requests;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol_kafka::batch::{self, BatchHeader, attribute};
+use highwater_protocol_kafka::batch::{BatchHeader, attribute};
 use highwater_protocol_kafka::message::{self, ApiKey, FRAME_LEN_BYTES, Request};
 use highwater_testbed::decode_response;
 use highwater_types::TopicId;
@@ -13,8 +14,9 @@ use kafka_protocol::protocol::{Decodable, Message};
 use kafka_protocol::{ResponseError, messages as m};
 
 use super::{Connection, Observer};
-use crate::traffic::{Commit, Fetch, Fingerprint, Mode, Risk, Write};
+use crate::traffic::{Commit, Fetch, Risk, TransactionEnd};
 use crate::world::Trigger;
+use requests::{group_of, note_lookups, note_timeouts, produce};
 
 type Partition = (TopicId, i32);
 
@@ -34,6 +36,8 @@ struct Pending {
     group: String,
     /// Indexes of recorded writes.
     writes: BTreeMap<Partition, usize>,
+    /// Indexes of recorded commits.
+    commits: Range<usize>,
     /// An idle consumer may commit the same offsets again and again, which is no progress.
     has_new_offsets: bool,
 }
@@ -48,6 +52,7 @@ impl Observer for KafkaObserver {
             version: header.version,
             group: group_of(&body).unwrap_or_default().to_owned(),
             writes: BTreeMap::new(),
+            commits: 0..0,
             has_new_offsets: false,
         };
         if !pending.group.is_empty() {
@@ -63,24 +68,38 @@ impl Observer for KafkaObserver {
                 Some(Trigger::Produce)
             }
             Request::Fetch(request) => {
-                self.reads_uncommitted = request.isolation_level == 0;
-                for topic in &request.topics {
-                    let id = resolve(connection, &topic.topic, TopicId::from_uuid(topic.topic_id));
-                    let offsets = topic
-                        .partitions
-                        .iter()
-                        .map(|it| ((id, it.partition), it.fetch_offset));
-                    self.fetch_offsets.extend(offsets);
-                }
+                self.fetch(connection, request);
                 Some(Trigger::Fetch)
             }
             Request::OffsetCommit(_) | Request::TxnOffsetCommit(_) => {
+                let count = || {
+                    connection
+                        .record(|traffic| traffic.commits.len())
+                        .unwrap_or(0)
+                };
+                let first = count();
                 pending.has_new_offsets = self.commit(connection, &pending.group, &body);
-                Some(Trigger::Commit)
+                pending.commits = first..count();
+                match header.key {
+                    ApiKey::TxnOffsetCommit => Some(Trigger::SendOffsets),
+                    _ => pending.has_new_offsets.then_some(Trigger::Commit),
+                }
+            }
+            Request::EndTxn(request) => {
+                let end = TransactionEnd {
+                    origin: connection.origin(),
+                    producer: request.producer_id.0,
+                    is_commit: request.committed,
+                };
+                connection.record(|traffic| traffic.transaction_ends.push(end));
+                request.committed.then_some(Trigger::CommitTransaction)
             }
             Request::ShareFetch(_) => Some(Trigger::Fetch),
-            Request::EndTxn(_) | Request::ShareAcknowledge(_) => Some(Trigger::Commit),
-            _ => None,
+            Request::ShareAcknowledge(_) => Some(Trigger::Commit),
+            other => {
+                note_lookups(connection, other);
+                None
+            }
         };
         self.pending.insert(header.correlation_id, pending);
         trigger
@@ -99,10 +118,8 @@ impl Observer for KafkaObserver {
                     connection.world.chaos.usage().is_evicted = false;
                     connection.world.chaos.committed.notify_waiters();
                 }
-                Some(ResponseError::UnknownMemberId | ResponseError::FencedMemberEpoch) => {
-                    connection.record(|it| it.fenced.push((connection.origin(), pending.group)));
-                }
-                _ => {}
+                None => {}
+                Some(error) => self.rejected(connection, pending, error),
             },
         }
         Some(())
@@ -110,6 +127,34 @@ impl Observer for KafkaObserver {
 }
 
 impl KafkaObserver {
+    fn fetch(&mut self, connection: &Connection<'_>, request: &m::FetchRequest) {
+        self.reads_uncommitted = request.isolation_level == 0;
+        for topic in &request.topics {
+            let id = resolve(connection, &topic.topic, TopicId::from_uuid(topic.topic_id));
+            for data in &topic.partitions {
+                let partition = (id, data.partition);
+                self.fetch_offsets.insert(partition, data.fetch_offset);
+                let position = (connection.origin(), data.fetch_offset);
+                connection.record(|traffic| traffic.positions.insert(partition, position));
+            }
+        }
+    }
+
+    fn rejected(&mut self, connection: &Connection<'_>, pending: Pending, error: ResponseError) {
+        if pending.has_new_offsets {
+            // The retry is progress.
+            self.committed.clear();
+        }
+        connection.record(|traffic| {
+            for commit in &mut traffic.commits[pending.commits] {
+                commit.is_rejected = true;
+            }
+            if let ResponseError::UnknownMemberId | ResponseError::FencedMemberEpoch = error {
+                traffic.fenced.push((connection.origin(), pending.group));
+            }
+        });
+    }
+
     /// Returns whether an offset differs from that of the previous commit.
     fn commit(&mut self, connection: &Connection<'_>, group: &str, body: &Request) -> bool {
         let mut has_new_offsets = false;
@@ -121,6 +166,8 @@ impl KafkaObserver {
                 topic,
                 partition,
                 offset,
+                is_transactional: matches!(body, Request::TxnOffsetCommit(_)),
+                is_rejected: false,
             };
             connection.record(|it| it.commits.push(commit));
         };
@@ -164,7 +211,7 @@ impl KafkaObserver {
                     rest = next;
                 }
                 if let Some((start, end)) = self.fetch_offsets.get(&partition).zip(end) {
-                    add_fetch(connection, partition, *start..end);
+                    add_fetch(connection, partition, *start..end, self.reads_uncommitted);
                 }
             }
         }
@@ -221,102 +268,35 @@ impl Pending {
     }
 }
 
-fn group_of(body: &Request) -> Option<&str> {
-    Some(match body {
-        Request::Heartbeat(it) => &it.group_id,
-        Request::ConsumerGroupHeartbeat(it) => &it.group_id,
-        Request::ShareGroupHeartbeat(it) => &it.group_id,
-        Request::OffsetCommit(it) => &it.group_id,
-        Request::TxnOffsetCommit(it) => &it.group_id,
-        _ => return None,
-    })
-}
-
-fn note_timeouts(connection: &Connection<'_>, body: &Request) {
-    let millis = |ms: i32| Some(Duration::from_millis(ms.try_into().ok()?));
-    let world = connection.world;
-    let mut usage = world.chaos.usage();
-    let session_timeout = match body {
-        Request::JoinGroup(it) => millis(it.session_timeout_ms),
-        Request::ConsumerGroupHeartbeat(_) => world
-            .node(1)
-            .session_timeout("group.consumer.session.timeout.ms"),
-        Request::ShareGroupHeartbeat(_) => world
-            .node(1)
-            .session_timeout("group.share.session.timeout.ms"),
-        Request::InitProducerId(it) if it.transactional_id.is_some() => {
-            usage.transaction_timeout = usage
-                .transaction_timeout
-                .max(millis(it.transaction_timeout_ms));
-            None
-        }
-        _ => None,
-    };
-    usage.session_timeout = usage.session_timeout.max(session_timeout);
-}
-
-fn produce(connection: &Connection<'_>, request: &m::ProduceRequest) -> BTreeMap<Partition, usize> {
-    match request.acks {
-        0 => connection.add_risk(Risk::AcksZero),
-        1 => connection.add_risk(Risk::AcksOne),
-        _ => {}
-    }
-    let mut writes = BTreeMap::new();
-    for topic in &request.topic_data {
-        let id = resolve(connection, &topic.name, TopicId::from_uuid(topic.topic_id));
-        for data in &topic.partition_data {
-            let wire = data.records.as_deref().unwrap_or_default();
-            let mode = if batch::transactional_producer(wire).is_some() {
-                Mode::Transactional
-            } else if batch::producer_sequence(wire).is_some() {
-                Mode::Idempotent
-            } else {
-                connection.add_risk(Risk::NoIdempotence);
-                Mode::Plain { acks: request.acks }
-            };
-            connection.record(|traffic| {
-                if !traffic.topic_names.contains_key(&id) {
-                    let metadata = connection.world.metadata();
-                    let topic = metadata.topics().find(|it| it.id == id);
-                    traffic
-                        .topic_names
-                        .extend(topic.map(|it| (id, it.name.to_string())));
-                }
-                let batches = batch::read(wire).unwrap_or_default();
-                let records = batches.iter().flat_map(|it| &it.records);
-                writes.insert((id, data.index), traffic.writes.len());
-                traffic.writes.push(Write {
-                    origin: connection.origin(),
-                    topic: id,
-                    partition: Some(data.index),
-                    mode,
-                    records: records.map(Fingerprint::of).collect(),
-                    ack: None,
-                });
-            });
-        }
-    }
-    writes
-}
-
 fn acquired(connection: &Connection<'_>, response: &m::ShareFetchResponse) {
     for topic in &response.responses {
         for data in &topic.partitions {
             let partition = (TopicId::from_uuid(topic.topic_id), data.partition_index);
             for it in &data.acquired_records {
-                add_fetch(connection, partition, it.first_offset..it.last_offset + 1);
+                add_fetch(
+                    connection,
+                    partition,
+                    it.first_offset..it.last_offset + 1,
+                    false,
+                );
             }
         }
     }
 }
 
-fn add_fetch(connection: &Connection<'_>, (topic, partition): Partition, offsets: Range<i64>) {
+fn add_fetch(
+    connection: &Connection<'_>,
+    (topic, partition): Partition,
+    offsets: Range<i64>,
+    reads_uncommitted: bool,
+) {
     connection.add_progress();
     let fetch = Fetch {
         origin: connection.origin(),
         topic,
         partition,
         offsets,
+        reads_uncommitted,
     };
     connection.record(|it| it.fetches.push(fetch));
 }

@@ -8,6 +8,7 @@ use highwater_types::TopicId;
 
 use super::super::mqtt::Aliases;
 use super::{Connection, Observer};
+use crate::matching::Matching;
 use crate::traffic::{Delivery, Fingerprint, Mode, Origin, Risk, Session, Subscription, Write};
 use crate::world::Trigger;
 
@@ -20,6 +21,8 @@ pub(crate) struct MqttObserver {
     is_persistent: bool,
     /// Indexes of the recorded writes in flight, by packet identifier.
     writes: BTreeMap<u16, usize>,
+    /// Indexes of the recorded deliveries in flight, by packet identifier.
+    deliveries: BTreeMap<u16, usize>,
     /// The SUBSCRIBE packets in flight.
     subscriptions: BTreeMap<u16, Vec<Subscription>>,
     /// Those of the broker. The gateway has already resolved those of the client.
@@ -46,7 +49,16 @@ impl Observer for MqttObserver {
                 self.publish(connection, publish);
                 return Some(Trigger::Publish);
             }
-            Packet::PubAck(_) | Packet::PubRec(_) => return Some(Trigger::Commit),
+            Packet::PubAck(ack) | Packet::PubRec(ack) => {
+                connection.add_progress();
+                if let Some(index) = self.deliveries.remove(&ack.packet_id) {
+                    let now = connection.world.runtime.mono();
+                    with_session(connection, |session| {
+                        session.received[index].acknowledged = Some(now);
+                    });
+                }
+                return Some(Trigger::Commit);
+            }
             Packet::Subscribe(subscribe) => {
                 let requested = subscribe.filters.map(|(filter, options)| Subscription {
                     filter: filter.to_owned(),
@@ -107,10 +119,15 @@ impl Observer for MqttObserver {
                     .insert(connection.id);
                 connection.add_progress();
                 with_session(connection, |session| {
-                    let record = fingerprint(&self.aliases.topic_name(publish), publish.payload);
+                    let name = self.aliases.topic_name(publish);
+                    let record = fingerprint(&Matching::Count, &name, publish.payload);
+                    self.deliveries
+                        .insert(publish.packet_id, session.received.len());
                     session.received.push(Delivery {
                         content: record.content,
                         dup: publish.dup,
+                        qos: publish.qos as u8,
+                        acknowledged: None,
                         at: connection.world.runtime.mono(),
                     });
                 });
@@ -123,6 +140,7 @@ impl Observer for MqttObserver {
 
 impl MqttObserver {
     fn publish(&mut self, connection: &Connection<'_>, publish: Publish<'_>) {
+        connection.has_written.set(true);
         if publish.qos == QoS::AtMostOnce {
             connection.add_risk(Risk::QosZero);
             connection.add_progress();
@@ -139,7 +157,12 @@ impl MqttObserver {
                     qos: publish.qos as u8,
                     retain: publish.retain,
                 },
-                records: [fingerprint(publish.topic, publish.payload)].into(),
+                records: [fingerprint(
+                    &traffic.matching,
+                    publish.topic,
+                    publish.payload,
+                )]
+                .into(),
                 ack: None,
             });
         });
@@ -178,6 +201,6 @@ fn with_session(connection: &Connection<'_>, change: impl FnOnce(&mut Session)) 
     connection.record(|it| it.sessions.get_mut(&connection.id).map(change));
 }
 
-fn fingerprint(name: &str, payload: &[u8]) -> Fingerprint {
-    Fingerprint::new(Some(name.as_bytes()), Some(payload), 0)
+fn fingerprint(matching: &Matching, name: &str, payload: &[u8]) -> Fingerprint {
+    matching.fingerprint(Some(name.as_bytes()), Some(payload))
 }

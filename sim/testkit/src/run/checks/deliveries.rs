@@ -1,12 +1,29 @@
-//! Finds the records that a client got again.
+//! Finds the records that a client got again, or should not have got at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Evidence;
-use crate::run::finding::{Finding, Kind, counted};
+use super::cause::Cause;
+use super::{Evidence, advice};
+use crate::run::finding::{Finding, Kind, Step, counted};
 
 const TOLERATE_REPEATS: &str =
     "at-least-once delivery allows this, so processing must be idempotent or transactional";
+
+pub(super) fn read_aborted(evidence: &Evidence) -> Vec<Finding> {
+    let findings = evidence.stored.topics.iter().filter_map(|(id, topic)| {
+        let reads = evidence.aborted_reads(*id);
+        let ((partition, offset), (fetch, _)) = reads.first_key_value()?;
+        let name = &topic.name;
+        let step = format!("fetches {name}-{partition} offset {offset}, whose transaction is aborted");
+        let text = "the consumer fetches with read_uncommitted, so it also gets the records that their producer has aborted";
+        let message = format!("got {} of aborted transactions from {name}", counted(reads.len(), "record"));
+        let finding = Cause::new(&fetch.origin, text, advice::READ_COMMITTED)
+            .with_steps([Step::new(fetch.origin.at, step)])
+            .into_finding(Kind::ReadAborted, message);
+        Some(finding.with_records(name, reads.into_keys().collect()))
+    });
+    findings.collect()
+}
 
 pub(super) fn fetched_again(evidence: &Evidence) -> Vec<Finding> {
     // For each client and partition, how often each record of the log was fetched.

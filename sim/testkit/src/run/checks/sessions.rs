@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::topic;
 
-use super::{Evidence, USE_PERSISTENT_SESSION, USE_QOS_1};
-use crate::run::finding::{Finding, Kind, counted};
+use super::Evidence;
+use super::advice::{USE_PERSISTENT_SESSION, USE_QOS_1};
+use crate::run::finding::{Finding, Kind, Step, counted};
 use crate::traffic::{Mode, Origin, Session, Subscription, Write};
 use crate::world::{FaultKind, InjectedFault};
 
@@ -80,7 +81,7 @@ impl<'a> Gap<'a> {
             (
                 Kind::Unchecked,
                 "after it had gone without subscribing again",
-                "if the client needs them, reconnect and subscribe again",
+                "if the client needs them, reconnect and subscribe again; --check decides that",
             )
         } else if is_kept {
             (
@@ -92,7 +93,7 @@ impl<'a> Gap<'a> {
             (
                 Kind::Unchecked,
                 "while its session expired, perhaps because the kit skipped time",
-                "run with --without evict, and without --kill",
+                "decide with --check, or run with --without evict and without --kill",
             )
         } else if has_expired {
             (
@@ -120,7 +121,14 @@ impl<'a> Gap<'a> {
             at: self.start,
             ..self.session.origin.clone()
         };
-        let mut finding = Finding::new(kind, &origin, message, fix);
+        let steps = [
+            Some(Step::of_fault(self.fault)),
+            Some(Step::new(self.start, "loses its connection")),
+            renewal.map(|at| Step::new(at, "has its subscription again")),
+        ];
+        let mut finding = Finding::new(kind, &origin, message, fix)
+            .with_fault(Some(self.fault))
+            .with_steps(steps.into_iter().flatten());
         if let Some(topic) = self.evidence.stored.topics.get(&writes.last()?.topic) {
             let contents = BTreeSet::from_iter(writes.iter().map(|it| it.records[0].content));
             let copies = topic
@@ -159,7 +167,7 @@ impl<'a> Gap<'a> {
 
     fn may_have_skipped_time(&self, end: Duration) -> bool {
         self.evidence.faults.iter().any(|it| {
-            matches!(it.kind, FaultKind::Evict | FaultKind::KillCommand)
+            (it.kind == FaultKind::Evict || it.kind.is_kill())
                 && it.start < end
                 && it.end >= self.start
         })

@@ -1,5 +1,7 @@
 //! Each check finds its anomaly, and stays silent on what only resembles it.
 
+mod order;
+mod pipeline;
 mod sessions;
 
 use std::time::Duration;
@@ -11,9 +13,10 @@ use highwater_types::TopicId;
 
 use super::*;
 use crate::CommittedOffset;
+use crate::matching::Matching;
 use crate::run::stored::{Log, StoredTopic};
-use crate::traffic::{Ack, Fetch, Fingerprint, Mode, Write};
-use crate::world::FaultKind;
+use crate::traffic::{Ack, Fetch, Fingerprint, Mode, TransactionEnd, Write};
+use crate::world::{FaultKind, InjectedFault};
 
 const INPUT: TopicId = TopicId([1; 16]);
 const OUTPUT: TopicId = TopicId([2; 16]);
@@ -22,7 +25,7 @@ const OUTPUT: TopicId = TopicId([2; 16]);
 fn records(letters: &str) -> impl Iterator<Item = Fingerprint> {
     letters
         .bytes()
-        .map(|it| Fingerprint::new(Some(&[it]), Some(&[it]), 0))
+        .map(|it| Matching::Key.fingerprint(Some(&[it]), Some(&[it])))
 }
 
 fn topic(name: &str, letters: &str) -> StoredTopic {
@@ -41,6 +44,38 @@ fn origin(second: u64) -> Origin {
         at: Duration::from_secs(second),
         ..Origin::default()
     }
+}
+
+fn fault(kind: FaultKind, at: Duration) -> InjectedFault {
+    InjectedFault {
+        kind,
+        incarnation: 0,
+        start: at,
+        effect: at,
+        end: at,
+        text: format!("{kind:?}"),
+    }
+}
+
+fn fetch(topic: TopicId, offsets: std::ops::Range<i64>) -> Fetch {
+    Fetch {
+        origin: origin(0),
+        topic,
+        partition: 0,
+        offsets,
+        reads_uncommitted: false,
+    }
+}
+
+/// Makes the first write part of a transaction that the client aborts.
+fn abort(evidence: &mut Evidence) {
+    evidence.traffic.writes[0].mode = Mode::Transactional { producer: 1 };
+    let end = TransactionEnd {
+        origin: origin(1),
+        producer: 1,
+        is_commit: false,
+    };
+    evidence.traffic.transaction_ends.push(end);
 }
 
 /// One write a second to the topic `out`, each with the offset of its acknowledgement.
@@ -101,21 +136,75 @@ fn a_record_is_not_lost_if_it_was_compacted_deleted_or_aborted() {
         "unchecked: "
     );
     assert_eq!(found(case(), |it| it.stored.topics.clear()), "unchecked: ");
-    assert_eq!(
-        found(case(), |it| it.traffic.writes[0].mode = Mode::Transactional),
-        ""
-    );
+    assert_eq!(found(case(), abort), "");
 }
 
 #[test]
 fn an_unacknowledged_record_is_lost_only_with_acks_0() {
     let case = || written(&[("ab", None)], "a");
-    assert_eq!(found(case(), |_| {}), "not-stored: ");
+    assert_eq!(found(case(), |_| {}), "not-stored: ; unchecked: ");
     assert_eq!(
         found(case(), |it| it.traffic.writes[0].mode =
             Mode::Plain { acks: 0 }),
         "lost: "
     );
+}
+
+#[test]
+fn a_record_that_is_not_stored_is_an_error_unless_the_program_had_a_reason() {
+    let severity = |change: fn(&mut Evidence)| {
+        let mut evidence = written(&[("a", None)], "b");
+        change(&mut evidence);
+        evidence.findings().first().map(|finding| finding.severity)
+    };
+    assert_eq!(severity(|_| {}), Some(Severity::Error));
+    assert_eq!(
+        severity(|evidence| evidence.ending = Ending::Failed),
+        Some(Severity::Warning)
+    );
+    assert_eq!(
+        severity(|evidence| evidence
+            .faults
+            .push(fault(FaultKind::KillCommand, origin(9).at))),
+        Some(Severity::Inconclusive)
+    );
+    assert_eq!(severity(abort), None);
+    assert_eq!(
+        severity(|evidence| {
+            abort(evidence);
+            evidence
+                .faults
+                .push(fault(FaultKind::Unavailable, Duration::ZERO));
+        }),
+        Some(Severity::Inconclusive)
+    );
+    assert_eq!(
+        severity(|evidence| evidence.traffic.writes[0].mode = Mode::Transactional { producer: 1 }),
+        Some(Severity::Error)
+    );
+}
+
+#[test]
+fn equal_records_do_not_hide_one_that_was_given_up() {
+    let case = || written(&[("a", Some(0)), ("a", None), ("a", Some(1))], "aa");
+    assert_eq!(found(case(), |_| {}), "");
+    assert_eq!(
+        found(case(), |evidence| evidence.traffic.writes[1].records[0]
+            .timestamp = 1),
+        "unchecked: "
+    );
+}
+
+#[test]
+fn a_finding_names_only_a_fault_that_has_hit_its_request() {
+    let blamed = |second| {
+        let mut evidence = written(&[("a", Some(0))], "b");
+        evidence
+            .faults
+            .push(fault(FaultKind::Isolate, origin(second).at));
+        evidence.findings().remove(0).fault
+    };
+    assert_eq!([0, 5].map(blamed), [Some("Isolate".to_owned()), None]);
 }
 
 #[test]
@@ -174,19 +263,33 @@ fn only_a_later_batch_of_the_same_connection_reorders() {
 #[test]
 fn overlapping_fetches_are_redeliveries() {
     let mut evidence = written(&[], "abcd");
-    let fetch = |offsets| Fetch {
-        origin: origin(0),
-        topic: OUTPUT,
-        partition: 0,
-        offsets,
-    };
-    evidence.traffic.fetches = [2..4, 0..1, 1..3].map(fetch).into();
+    evidence.traffic.fetches = [2..4, 0..1, 1..3]
+        .map(|offsets| fetch(OUTPUT, offsets))
+        .into();
     assert_eq!(summary(evidence.findings()), "redelivered: out-0 offset 2");
-    assert_eq!(summary(evidence.undeclared(&[])), "unchecked: ");
-    assert!(
-        evidence
-            .undeclared(&[&"out:next".parse().unwrap()])
-            .is_empty()
+}
+
+#[test]
+fn a_consumer_is_unchecked_without_a_check_and_a_kill() {
+    let mut evidence = written(&[], "ab");
+    evidence.traffic.fetches.push(fetch(OUTPUT, 0..2));
+    evidence
+        .faults
+        .push(fault(FaultKind::KillCommand, Duration::ZERO));
+    let judge = |has_check, has_kill| {
+        let declarations = Declarations {
+            has_check,
+            has_kill,
+            ..Declarations::default()
+        };
+        let findings = evidence.judge(&declarations).0;
+        findings
+            .iter()
+            .any(|finding| finding.severity == Severity::Inconclusive)
+    };
+    assert_eq!(
+        [judge(false, true), judge(true, false), judge(true, true)],
+        [true, true, false]
     );
 }
 
@@ -243,87 +346,6 @@ fn rejected_deleted_and_setup_records_are_not_checked() {
     assert!(!evidence.has_checked_records());
 }
 
-/// The input is `abc`, and the group `g` has committed `offset`.
-fn processed(offset: i64, output: &str) -> Evidence {
-    let mut evidence = written(&[(output, Some(0))], output);
-    evidence.stored.topics.insert(INPUT, topic("in", "abc"));
-    let offset = CommittedOffset {
-        topic: "in".to_owned(),
-        partition: 0,
-        offset,
-    };
-    evidence.stored.offsets.insert("g".to_owned(), vec![offset]);
-    evidence
-}
-
-fn compare(evidence: &Evidence, guarantee: Guarantee, matching: Matching) -> String {
-    let route = &"in:out".parse().unwrap();
-    Pipeline {
-        route,
-        guarantee,
-        matching,
-    }
-    .check(evidence)
-    .map_or_else(|why| why, summary)
-}
-
-#[test]
-fn an_input_is_skipped_only_if_it_is_committed() {
-    let check =
-        |offset, output, by| compare(&processed(offset, output), Guarantee::AtLeastOnce, by);
-    assert_eq!(check(3, "aac", Matching::Key), "skipped: in-0 offset 1");
-    assert_eq!(
-        check(3, "xx", Matching::Count),
-        "skipped: among in-0 offsets 0-2"
-    );
-    assert_eq!(check(3, "xxxx", Matching::Count), "");
-    assert_eq!(check(1, "ab", Matching::Key), "unprocessed: in-0 offset 2");
-}
-
-#[test]
-fn the_advice_for_a_group_without_offsets_follows_from_its_fetches() {
-    let check = |it: &Evidence| compare(it, Guarantee::AtLeastOnce, Matching::Count);
-    let mut evidence = processed(0, "");
-    evidence.stored.offsets.clear();
-    assert!(check(&evidence).contains("auto.offset.reset"));
-    evidence.traffic.fetches.push(Fetch {
-        origin: origin(0),
-        topic: INPUT,
-        partition: 0,
-        offsets: 0..1,
-    });
-    assert!(check(&evidence).contains("is not stuck"));
-    evidence.stored.topics.insert(INPUT, topic("in", ""));
-    assert!(check(&evidence).contains("--setup"));
-}
-
-#[test]
-fn a_surplus_is_from_a_zombie_only_if_the_group_had_removed_it() {
-    let check = |it: &Evidence| compare(it, Guarantee::ExactlyOnce, Matching::Key);
-    let mut evidence = processed(3, "aabc");
-    let at = Duration::ZERO;
-    evidence.faults.push(InjectedFault {
-        kind: FaultKind::Evict,
-        start: at,
-        end: at,
-        text: String::new(),
-    });
-    assert_eq!(check(&evidence), "processed-twice: among out-0 offsets 0-1");
-    evidence.traffic.fenced.push((origin(1), "g".to_owned()));
-    assert_eq!(check(&evidence), "zombie: among out-0 offsets 0-1");
-}
-
-#[test]
-fn a_second_group_or_a_compacted_topic_allows_no_verdict() {
-    let check = |it: &Evidence| compare(it, Guarantee::AtLeastOnce, Matching::Count);
-    let mut evidence = processed(3, "a");
-    let offsets = evidence.stored.offsets["g"].clone();
-    evidence.stored.offsets.insert("audit".to_owned(), offsets);
-    assert!(check(&evidence).starts_with("several groups"));
-    log_of(&mut evidence).offsets.end = 3;
-    assert!(check(&evidence).contains("compacted"));
-}
-
 #[test]
 fn a_log_has_the_committed_records_behind_an_open_transaction() {
     let mut log = Log::default();
@@ -340,7 +362,8 @@ fn a_log_has_the_committed_records_behind_an_open_transaction() {
         let mut batch = WireBatch::of(vec![record]).with_producer(producer, 0, 0);
         batch.header.attributes = TRANSACTIONAL | attributes;
         batch.records[0].offset = offset;
-        log.add(&batch);
+        log.add(&batch, &Matching::Count);
     }
     assert_eq!(Vec::from_iter(log.records.iter().map(|it| it.0)), [3]);
+    assert_eq!(Vec::from_iter(log.aborted.iter().map(|it| it.0)), [1]);
 }

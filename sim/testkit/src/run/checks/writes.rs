@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::advice::{USE_ACKS_ALL, USE_IDEMPOTENCE, USE_QOS_1, USE_REPLICATION};
 use super::identities::{Identities, Identity};
-use super::{Evidence, USE_ACKS_ALL, USE_IDEMPOTENCE, USE_QOS_1};
-use crate::run::finding::{Finding, Kind, counted};
+use super::{Evidence, unacknowledged};
+use crate::run::finding::{Finding, Kind, Step, counted, fault_at};
 use crate::run::stored::{Position, StoredTopic};
 use crate::traffic::{Fingerprint, Mode, Write};
-use crate::world::FaultKind;
 
 pub(super) fn check(evidence: &Evidence) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -26,7 +26,9 @@ pub(super) fn check(evidence: &Evidence) -> Vec<Finding> {
         };
         findings.extend(unchecked(topic, &all));
         let owners = owners(topic, &all);
-        let contents = BTreeSet::from_iter(topic.records().map(|it| it.1.content));
+        if topic.is_complete() {
+            findings.extend(unacknowledged::check(evidence, topic, &all));
+        }
         // By content, the number of stored records that no acknowledgement accounts for.
         let mut unowned = BTreeMap::new();
         for (position, record) in topic.records() {
@@ -39,13 +41,17 @@ pub(super) fn check(evidence: &Evidence) -> Vec<Finding> {
         }
         let mut producers = BTreeMap::<_, Vec<_>>::new();
         // An aborted transaction is meant to lose its records.
-        for write in all.iter().filter(|it| it.mode != Mode::Transactional) {
+        for write in all.iter().filter(|it| !it.is_transactional()) {
             producers.entry(sender(write)).or_default().push(*write);
         }
         for writes in producers.into_values() {
-            let producer = Producer { topic, writes };
+            let producer = Producer {
+                evidence,
+                topic,
+                writes,
+            };
             findings.extend(producer.lost(&owners));
-            findings.extend(producer.not_stored(evidence, &contents, &mut unowned));
+            findings.extend(producer.lost_without_ack(&mut unowned));
             if producer.may_have_retried() {
                 let identities = Identities::of(&producer.writes);
                 let retries = producer.retries(&identities, &all);
@@ -65,7 +71,8 @@ fn unchecked(topic: &StoredTopic, writes: &[&Write]) -> Option<Finding> {
     let name = &topic.name;
     let message =
         format!("wrote to {name}, whose deleted or compacted records were not fully checked");
-    let fix = "do not delete topics or records; each seed has a new cluster";
+    let fix =
+        "verify them with --check, or do not delete topics or records: each seed has a new cluster";
     Some(Finding::new(Kind::Unchecked, &write.origin, message, fix).with_records(name, Vec::new()))
 }
 
@@ -100,13 +107,14 @@ fn sender(write: &Write) -> impl Ord {
     let settings = match write.mode {
         Mode::Plain { acks } => (Some(acks), None),
         Mode::Mqtt { qos, .. } => (None, Some(qos)),
-        Mode::Idempotent | Mode::Transactional => (None, None),
+        Mode::Idempotent | Mode::Transactional { .. } => (None, None),
     };
     (write.origin.incarnation, &write.origin.client, settings)
 }
 
 /// The writes of one [`sender`] to one topic; at least one.
 struct Producer<'a> {
+    evidence: &'a Evidence,
     topic: &'a StoredTopic,
     writes: Vec<&'a Write>,
 }
@@ -143,63 +151,65 @@ impl Producer<'_> {
         }
         let fix = match first?.mode {
             Mode::Plain { acks: 1 } => USE_ACKS_ALL,
-            _ => {
-                "use acks=all, three replicas, min.insync.replicas=2 and no unclean leader election"
-            }
+            _ => USE_REPLICATION,
         };
         let records = counted(positions.len(), "record");
         let message = format!("got an acknowledgement for {records} that the log does not have");
-        let finding = Finding::new(Kind::Lost, &first?.origin, message, fix);
+        let ack = first?
+            .ack
+            .map(|ack| Step::new(ack.at, "gets the acknowledgement"));
+        let finding = self
+            .finding(Kind::Lost, first?, message, fix)
+            .with_steps(ack);
         Some(finding.with_records(&self.topic.name, positions))
     }
 
-    fn not_stored(
-        &self,
-        evidence: &Evidence,
-        contents: &BTreeSet<u64>,
-        unowned: &mut BTreeMap<u64, usize>,
-    ) -> Option<Finding> {
-        // The command had no chance to react to a write during which it was killed.
-        let is_killed = |write: &Write| {
-            let mut kills = evidence
-                .faults
-                .iter()
-                .filter(|it| it.kind == FaultKind::KillCommand);
-            kills.any(|it| (it.start..=it.end).contains(&write.origin.at))
-        };
-        let mut absent = BTreeMap::new();
+    /// With acks=0 and QoS 0, the client has reported these records to the application as sent.
+    fn lost_without_ack(&self, unowned: &mut BTreeMap<u64, usize>) -> Option<Finding> {
         let mut dropped = Vec::new();
-        for (index, write) in self.writes.iter().enumerate().filter(|it| !is_killed(it.1)) {
+        for &write in self.writes.iter().filter(|write| !write.expects_ack()) {
+            // The kit discards the writes that it holds until a kill.
+            let kill = self.evidence.kill_of(&write.origin);
+            if kill.is_some_and(|kill| kill.start <= write.origin.at) {
+                continue;
+            }
             for record in &write.records {
-                if !write.expects_ack() {
-                    // Such a write is not retried, so each record needs a copy of its own.
-                    match unowned.get_mut(&record.content) {
-                        Some(count) if *count > 0 => *count -= 1,
-                        _ => dropped.push(index),
-                    }
-                } else if write.ack.is_some() {
-                    absent.remove(&record.content);
-                } else if !contents.contains(&record.content) {
-                    absent.entry(record.content).or_insert(index);
+                // Such a write is not retried, so each record needs a copy of its own.
+                match unowned.get_mut(&record.content) {
+                    Some(count) if *count > 0 => *count -= 1,
+                    _ => dropped.push(write),
                 }
             }
         }
-        dropped.extend(absent.into_values());
-        let first = self.writes[*dropped.iter().min().filter(|_| self.topic.is_complete())?];
-        let (kind, fix) = match first.mode {
-            // The client has reported these records to the application as sent.
-            Mode::Plain { acks: 0 } => (Kind::Lost, USE_ACKS_ALL),
-            Mode::Mqtt { qos: 0, .. } => (Kind::Lost, USE_QOS_1),
-            _ => (
-                Kind::NotStored,
-                "wait for the result of each send, and handle its error",
-            ),
+        let first = dropped.first().filter(|_| self.topic.is_complete())?;
+        let fix = match first.mode {
+            Mode::Mqtt { .. } => USE_QOS_1,
+            _ => USE_ACKS_ALL,
         };
-        let name = &self.topic.name;
-        let records = counted(dropped.len(), "record");
-        let message =
-            format!("sent {records} to {name} that the brokers neither acknowledged nor kept");
-        Some(Finding::new(kind, &first.origin, message, fix).with_records(name, Vec::new()))
+        let (name, records) = (&self.topic.name, counted(dropped.len(), "record"));
+        let message = format!(
+            "sent {records} to {name} without asking for an acknowledgement, and the log does not have them"
+        );
+        Some(
+            self.finding(Kind::Lost, first, message, fix)
+                .with_records(name, Vec::new()),
+        )
+    }
+
+    /// A finding that `write` decides.
+    fn finding(&self, kind: Kind, write: &Write, message: String, fix: &'static str) -> Finding {
+        let fault = fault_at(&self.evidence.faults, write.origin.at);
+        Finding::new(kind, &write.origin, message, fix)
+            .with_fault(fault)
+            .with_steps([self.evidence.write_step(write)])
+            .with_steps(fault.map(Step::of_fault))
+    }
+
+    fn retry_step(&self, retry: &Retry) -> [Step; 1] {
+        [Step::new(
+            self.writes[retry.last].origin.at,
+            "sends the same again",
+        )]
     }
 
     fn may_have_retried(&self) -> bool {
@@ -230,7 +240,8 @@ impl Producer<'_> {
         let name = &self.topic.name;
         let message =
             format!("sent equal records to {name}, so a retry cannot be told from a new record");
-        let fix = "give each record an id, for example in a header";
+        let fix =
+            "give each record an id, for example in a header, or count the records with --check";
         Some(
             Finding::new(Kind::Unchecked, &write.origin, message, fix)
                 .with_records(name, Vec::new()),
@@ -307,7 +318,9 @@ impl Producer<'_> {
             )
         };
         let positions = repeated.iter().flat_map(|it| it.copies.clone()).collect();
-        let mut finding = Finding::new(kind, &first.origin, message, fix)
+        let mut finding = self
+            .finding(kind, first, message, fix)
+            .with_steps(self.retry_step(repeated[0]))
             .with_records(&self.topic.name, positions);
         finding.records = finding.records.map(|it| format!("{it} (all copies)"));
         Some(finding)
@@ -345,7 +358,8 @@ impl Producer<'_> {
         let fix = "set enable.idempotence=true, or max.in.flight.requests.per.connection=1";
         let positions = overtaken.iter().map(|it| it.copies[0]).collect();
         Some(
-            Finding::new(Kind::Reordered, &first.origin, message, fix)
+            self.finding(Kind::Reordered, first, message, fix)
+                .with_steps(self.retry_step(overtaken[0]))
                 .with_records(&self.topic.name, positions),
         )
     }

@@ -20,12 +20,7 @@ fn away(letters: &str, change: impl Fn(&mut Session)) -> Evidence {
         };
     }
     let start = Duration::from_millis(500);
-    evidence.faults.push(InjectedFault {
-        kind: FaultKind::Disconnect,
-        start,
-        end: start,
-        text: String::new(),
-    });
+    evidence.faults.push(fault(FaultKind::Disconnect, start));
     for second in [0, 2] {
         let at = origin(second).at;
         let content = evidence.traffic.writes[second as usize].records[0].content;
@@ -46,6 +41,8 @@ fn away(letters: &str, change: impl Fn(&mut Session)) -> Evidence {
             received: vec![Delivery {
                 content,
                 dup: false,
+                qos: 1,
+                acknowledged: None,
                 at,
             }],
             end: Some(at + start),
