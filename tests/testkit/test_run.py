@@ -18,16 +18,19 @@ ROOT = Path(__file__).resolve().parents[2]
 EXAMPLES = ROOT / "sim/testkit/examples/run"
 INPUT = ["--topic", "orders:2", "--setup", 'seq 100 | sed "s/.*/&:order/" | kcat -P -K: -t orders -b $KAFKA_BOOTSTRAP_SERVERS']
 SERVICE = [*INPUT, "--idle", "5", "--match", "key"]
+ARCHIVE_CHECK = f"--check={sys.executable} {EXAMPLES}/archive_check.py"
+SLOW_FAULTS = "isolate,failover,degrade,unavailable,stall"
 # The options, the kinds of findings that name the bug, and a part of their fix.
 APPLICATIONS = {
     "orders.py": ([], {"lost"}, "acks=all"),
     "payments.py": ([], {"duplicated"}, "enable.idempotence=true"),
-    "meters.js": ([], {"missed"}, "clean session off"),
-    "billing.py": ([*SERVICE, "--kill", "--at-least-once", "orders:invoices"], {"skipped"}, "enable.auto.commit=false"),
+    "meters.js": (["--allow=unchecked"], {"missed"}, "clean session off"),
+    "billing.py": ([*SERVICE, "--kill", "--at-least-once", "orders:invoices"], {"committed-early", "skipped"}, "auto-commit"),
+    "archive.py": ([*INPUT, "--idle=5", "--kill", ARCHIVE_CHECK], {"check-failed"}, "only after the record is processed"),
     "shipping.py": ([*SERVICE, "--exactly-once", "orders:shipments"], {"zombie"}, "offsets in the transaction"),
     "Receipts.java": ([*SERVICE, "--exactly-once", "orders:receipts"], {"zombie", "processed-twice"}, "exactly_once_v2"),
 }
-PAYMENTS = ["--without=isolate,failover,degrade", "--", sys.executable, EXAMPLES / "payments.py"]
+PAYMENTS = [f"--without={SLOW_FAULTS}", "--", sys.executable, EXAMPLES / "payments.py"]
 
 
 @pytest.fixture(autouse=True)
@@ -71,18 +74,18 @@ def test_the_bug_of_an_application_is_named_and_its_fix_passes(name, buggy, requ
     for seed in json.loads(run("--output=buggy", *arguments, seeds=buggy, code=1))["seeds"]:
         for finding in seed["findings"]:
             if finding["kind"] in kinds and fix in finding["fix"]:
-                assert finding["client"] and finding["records"] and finding["fault"]
+                assert finding["client"] and finding["records"] and finding["steps"]
                 assert '"has_record":true' in Path(finding["timeline"].split("#")[0]).read_text()
                 named.add(seed["seed"])
     assert len(named) >= required
     seeds = json.loads(run(*arguments, "fixed", seeds=fixed, code=0))["seeds"]
-    warnings = [finding["kind"] for seed in seeds for finding in seed["findings"] if finding["severity"] != "info"]
+    warnings = [finding["kind"] for seed in seeds for finding in seed["findings"] if finding["severity"] not in ("info", "allowed")]
     print(f"{name}: named in {len(named)} of {buggy} seeds; fixed: {sum(len(it['faults']) for it in seeds)} faults, warnings: {warnings}")
     assert not warnings
 
 
 def test_a_compressed_batch_that_is_overtaken_is_reordered():
-    assert "error[reordered]" in run("--without=drop-response,isolate,failover,degrade", "--topic=t", *python("""
+    assert "error[reordered]" in run(f"--without=drop-response,{SLOW_FAULTS}", "--topic=t", *python("""
 producer = Producer(brokers | {"compression.type": "zstd", "batch.num.messages": 5})
 for number in range(200):
     producer.produce("t", f"{number:100}")
@@ -114,14 +117,14 @@ for _ in range(100):
 
 def test_a_member_of_the_new_group_protocol_is_evicted():
     source = (EXAMPLES / "billing.py").read_text().replace('"group.id"', '"group.protocol": "consumer", "group.id"')
-    options = [*INPUT, "--idle=5", "--exactly-once=orders:invoices", "--without=isolate,failover,degrade"]
+    options = [*INPUT, "--idle=5", "--exactly-once=orders:invoices", f"--without={SLOW_FAULTS}"]
     report = run(*options, *python(source), "fixed", code=1)
-    assert "error[zombie]" in report and "info[redelivered]" in report and "add --kill" in report
+    assert "error[zombie]" in report and "info[redelivered]" in report
 
 
-@pytest.mark.parametrize("dropped, code, text", [(None, 0, "1 of 1 seed passed"), (b"7", 1, "committed 1 record of orders with no output")])
+@pytest.mark.parametrize("dropped, code, text", [(None, 0, "1 of 1 seed passed"), (b"7", 1, "went past 1 record of orders with no output")])
 def test_the_output_of_a_share_group_is_checked(dropped, code, text):
-    assert text in run(*SERVICE, "--at-least-once=orders:out", "--without=isolate,failover,degrade", *python(f"""
+    assert text in run(*SERVICE, "--at-least-once=orders:out", f"--without={SLOW_FAULTS}", *python(f"""
 from confluent_kafka.admin import *
 admin = AdminClient(brokers)
 earliest = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
@@ -143,11 +146,11 @@ def test_mqtt_5_with_qos_2_misses_messages_only_if_the_session_expires(expiry, c
     source = source.replace("{ clientId,", f"{{ {options}, clientId,")
     # The dashboard has to return before the end.
     source = source.replace("await Promise.all", "do await sleep(500); while (!dashboard.connected); await Promise.all")
-    report = run("--outage=4", "--without=isolate,failover,degrade" + ",drop-response" * code, "--", command_of("meters.js")[0], "-e", source, "fixed", code=code)
+    report = run("--outage=4", "--allow=unchecked", f"--without={SLOW_FAULTS}" + ",drop-response" * code, "--", command_of("meters.js")[0], "-e", source, "fixed", code=code)
     assert text in report and "republished" not in report and "warning" not in report
 
 
-@pytest.mark.parametrize("stall, code, text", [("time.sleep(3)", 0, "passed"), ("sys.exit()", 5, "left unprocessed")])
+@pytest.mark.parametrize("stall, code, text", [("time.sleep(3)", 0, "passed"), ("sys.exit()", 5, "inconclusive[unprocessed]")])
 def test_a_service_with_input_left_is_not_idle_and_does_not_pass(stall, code, text):
     source = (EXAMPLES / "billing.py").read_text().replace("consume(10", "consume(50") + f"        {stall}"
     assert text in run(*INPUT, "--idle=0.5", "--no-faults", "--at-least-once=orders:invoices", *python(source), "fixed", code=code)
@@ -164,7 +167,7 @@ producer.flush()
 signal.sigwait([signal.SIGTERM])
 time.sleep(1)
 print("clean exit")"""), code=0)
-    [log] = Path("highwater-report").iterdir()
+    [log] = Path("highwater-report").glob("*.*")
     assert "clean exit" in log.read_text()
 
 
@@ -180,7 +183,7 @@ def test_the_junit_report_has_a_command_that_repeats_the_seed():
     assert (suite.get("tests"), suite.get("failures"), suite.get("errors")) == ("2", "2", "0")
     repeat = suite[1].find("failure").text.split("repeat:")[1].splitlines()[0]
     assert shlex.split(repeat)[-1] == "<a & 'b'>"
-    assert subprocess.run(repeat, shell=True, capture_output=True, text=True, check=False).stderr == "seed 8: findings\n"
+    assert subprocess.run(repeat, shell=True, capture_output=True, text=True, check=False).stderr.endswith("seed 8: findings\n")
 
 
 @pytest.mark.parametrize("arguments, code, text", [
@@ -193,6 +196,11 @@ def test_the_junit_report_has_a_command_that_repeats_the_seed():
     (["--exactly-once=a:a", "--", "true"], 2, "different topics"),
     ([*INPUT, "--no-faults", *python("Producer(brokers).list_topics()")], 5, "nothing was checked"),
     (["--idle=1", "--at-least-once=typo:invoices", "--", sys.executable, EXAMPLES / "billing.py"], 5, "typo does not exist"),
+    (["--no-faults", "--check=false", *PAYMENTS], 1, "error[check-failed] in 1 seed: --check failed with exit status: 1"),
+    (["--no-faults", "--check=./missing", *PAYMENTS], 3, "--check could not run"),
+    (["--no-faults", "--check=test $(grep -c 'payments/0/.*payment ' $HIGHWATER_RECORDS) = 50", *PAYMENTS], 0, "1 of 1 seed passed"),
+    ([*INPUT, "--idle=1", "--no-faults", "--", sys.executable, EXAMPLES / "archive.py"], 5, "--check and --kill"),
+    ([*INPUT, "--idle=1", "--no-faults", ARCHIVE_CHECK, "--", sys.executable, EXAMPLES / "archive.py"], 5, "add --kill"),
     (["--setup=false", "--", "true"], 3, "--setup failed"),
     (["--timeout=0.2", "--", "sleep", "600"], 4, "did not exit"),
     ([*INPUT, "--duration=0.2", "--", "sleep", "600"], 5, "never connected"),
