@@ -51,6 +51,15 @@ impl Node {
         }
     }
 
+    /// Connects with MQTT 5 as `d`, with a session expiry of 60 s.
+    fn connect_device(&self) -> TcpStream {
+        let mut device = TcpStream::connect(&self.mqtt).expect("it listens");
+        let connect = b"\x10\x13\0\x04MQTT\x05\0\0\0\x05\x11\0\0\0\x3c\0\x01d";
+        device.write_all(connect).expect("it is open");
+        device.read_exact(&mut [0; 4]).expect("CONNACK");
+        device
+    }
+
     fn store(&self, name: &str) -> String {
         let path = self.dir.path().join(name);
         std::fs::create_dir(&path).expect("a directory");
@@ -220,4 +229,14 @@ fn a_stored_session_keeps_its_backlog_until_its_loss_is_confirmed() {
     node.asks("session delete d", "backlog of 1 message");
     node.ok("session delete d --yes");
     assert_eq!(node.ok("session list -o json"), "[]\n");
+}
+
+#[test]
+fn disconnect_suggests_the_option_for_a_client_id() {
+    let node = Node::start(&[]);
+    let _device = node.connect_device();
+    let (code, note) = failure_of(&node.args("client disconnect d"));
+    assert_eq!(code, Some(0), "{note}");
+    assert!(note.contains("--client-id \"d\""), "{note}");
+    assert_eq!(failure_of(&node.args("client disconnect e")).1, "");
 }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::{Args, Subcommand};
 use highwater_client::admin::{address, user_name};
+use highwater_client::kafka::Client;
 use highwater_protocol_admin::{ClientCursor, ClientDescription, ClientFilter};
 use highwater_real_runtime::time::rfc3339;
 use highwater_types::BrokerId;
@@ -121,12 +122,9 @@ fn disconnect(args: &FilterArgs) -> Result<(), Failure> {
         ));
     }
     let (mut json, mut rows, mut missing) = (Vec::new(), Vec::new(), Vec::new());
-    for (broker, count) in args
-        .list
-        .bootstrap
-        .connect()?
-        .disconnect_clients(args.filter())?
-    {
+    let mut client = args.list.bootstrap.connect()?;
+    let counts = client.disconnect_clients(args.filter())?;
+    for &(broker, count) in &counts {
         missing.extend(count.is_none().then_some(broker));
         json.push(json!({"broker": broker.0, "disconnected": count}));
         rows.push(vec![
@@ -140,7 +138,37 @@ fn disconnect(args: &FilterArgs) -> Result<(), Failure> {
         &["broker", "disconnected"],
         &rows,
     )?;
+    if let (Some(name), None) = (&args.name, &args.client_id)
+        && counts.iter().all(|(_, count)| count.unwrap_or(0) == 0)
+    {
+        let filter = ClientFilter {
+            user: None,
+            client_id: Some(name.clone()),
+            ..args.filter()
+        };
+        if has_connection(&mut client, &filter) {
+            output::note(&format!(
+                "{name:?} was taken as a user name, but a client with this id is connected. To \
+                 disconnect that client, use --client-id {name:?}."
+            ));
+        }
+    }
     check_complete(&missing, "connections may still be open there")
+}
+
+/// Whether a connection matches `filter`; false if the connections cannot be listed.
+fn has_connection(client: &mut Client, filter: &ClientFilter) -> bool {
+    let mut next = Some(ClientCursor::default());
+    while let Some(cursor) = next {
+        let Ok(page) = client.clients(filter.clone(), cursor) else {
+            break;
+        };
+        if page.clients.is_some_and(|clients| !clients.is_empty()) {
+            return true;
+        }
+        next = page.next;
+    }
+    false
 }
 
 fn check_complete(missing: &[BrokerId], consequence: &str) -> Result<(), Failure> {
