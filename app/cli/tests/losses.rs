@@ -240,3 +240,20 @@ fn disconnect_suggests_the_option_for_a_client_id() {
     assert!(note.contains("--client-id \"d\""), "{note}");
     assert_eq!(failure_of(&node.args("client disconnect e")).1, "");
 }
+
+#[test]
+fn leaving_the_retention_budget_is_reported() {
+    let node = Node::start(&[]);
+    node.ok("pub a b");
+    let describe = "topic describe mqtt.messages";
+    assert!(!node.ok(describe).contains("no effect"));
+    let alter = node.args("topic alter mqtt.messages -c retention.bytes=-1");
+    let reason = "retention budget: retention.bytes is set. The topic has no size limit";
+    assert!(failure_of(&alter).1.contains(reason));
+    assert_eq!(failure_of(&alter), (Some(0), String::new()));
+    let text = node.ok(describe);
+    assert!(
+        text.contains("true (no effect)") && text.contains(reason),
+        "{text}"
+    );
+}

@@ -6,6 +6,7 @@ mod delete_records;
 mod skip_retained;
 
 use clap::{Args, Subcommand};
+use highwater_client::admin::loss::is_in_budget;
 use highwater_client::kafka::{Client, ClientError, Config, ConfigResource, OffsetSpec};
 use highwater_types::TopicId;
 use serde_json::json;
@@ -15,6 +16,8 @@ use super::each::describe_each;
 use super::failure::Failure;
 use super::output::{self, Output};
 use crate::units::setting::{to_plain, to_readable};
+
+const BUDGET_ENABLE: &str = "retention.budget.enable";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -260,6 +263,7 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         "mirrored_by": link,
         "size_bytes": sizes.of_topic(&topic),
         "partitions": partitions,
+        "in_retention_budget": is_in_budget(&configs),
         "configs": configs,
     });
     let mut header = vec![
@@ -302,7 +306,43 @@ fn describe_one(client: &mut Client, name: &str) -> Result<(serde_json::Value, S
         text.push('\n');
         text.push_str(&output::table(&["setting", "value", "set by"], &rows));
     }
+    if is_budget_overridden(&configs) {
+        text += &format!(
+            "not in the retention budget: {}\n",
+            outside_budget(&configs)
+        );
+    }
     Ok((json, text))
+}
+
+/// Whether `retention.budget.enable` is true, but another setting keeps the topic out of the budget.
+fn is_budget_overridden(configs: &[Config]) -> bool {
+    value_of(configs, BUDGET_ENABLE) == Some("true") && !is_in_budget(configs)
+}
+
+/// Says why a topic is not in the retention budget, and whether its size has another limit.
+fn outside_budget(configs: &[Config]) -> String {
+    let deletes = has_policy(configs, "delete");
+    let why = match value_of(configs, BUDGET_ENABLE) {
+        Some("true") if deletes => "retention.bytes is set",
+        Some("true") => "cleanup.policy does not include delete",
+        _ => "retention.budget.enable is false",
+    };
+    match value_of(configs, "retention.bytes").filter(|bytes| deletes && *bytes != "-1") {
+        Some(bytes) => {
+            let size = to_readable("retention.bytes", bytes);
+            format!("{why}. Each partition is limited to {size}.")
+        }
+        None => format!("{why}. The topic has no size limit, and can fill the disk."),
+    }
+}
+
+fn value_of<'a>(configs: &'a [Config], name: &str) -> Option<&'a str> {
+    configs
+        .iter()
+        .find(|config| config.name == name)?
+        .value
+        .as_deref()
 }
 
 /// The pull link that mirrors the topic `name`. `None` also if the user may not describe links.
@@ -333,7 +373,10 @@ fn setting_rows(configs: &[Config]) -> Vec<Vec<String>> {
     }
     let is_shown = |config: &&Config| config.source != "default" || shown.contains(&&*config.name);
     let row = |config: &Config| {
-        let value = to_readable(&config.name, config.value.as_deref().unwrap_or_default());
+        let mut value = to_readable(&config.name, config.value.as_deref().unwrap_or_default());
+        if config.name == BUDGET_ENABLE && is_budget_overridden(configs) {
+            value.push_str(" (no effect)");
+        }
         vec![config.name.clone(), value, config.source.to_owned()]
     };
     configs.iter().filter(is_shown).map(row).collect()
@@ -341,7 +384,6 @@ fn setting_rows(configs: &[Config]) -> Vec<Vec<String>> {
 
 /// Whether the `cleanup.policy` in `configs` includes `policy`.
 fn has_policy(configs: &[Config], policy: &str) -> bool {
-    let found = configs.iter().find(|one| one.name == "cleanup.policy");
-    let list = found.and_then(|config| config.value.as_deref());
+    let list = value_of(configs, "cleanup.policy");
     list.is_some_and(|list| list.split(',').any(|one| one.trim() == policy))
 }

@@ -15,7 +15,7 @@ use highwater_protocol_admin::SessionDescription;
 
 use crate::kafka::{Client, ClientError, ConfigResource};
 
-pub use retention::of_writing;
+pub use retention::{is_in_budget, of_writing};
 
 /// A key with its new value; `None` removes the override.
 pub type Change = (String, Option<String>);

@@ -3,13 +3,14 @@
 use std::io::Write;
 
 use clap::Args;
+use highwater_client::admin::loss::is_in_budget;
 use highwater_client::kafka::ConfigResource;
 use highwater_metadata::settings::topic_key;
 
 use super::super::confirm::LossArgs;
 use super::super::failure::Failure;
 use super::super::{Bootstrap, output};
-use super::setting;
+use super::{outside_budget, setting};
 use crate::command::terminal;
 
 pub(super) const EXAMPLES: &str = "\
@@ -62,9 +63,23 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
         return Ok(());
     }
     if !changes.is_empty() {
-        client.alter_configs(ConfigResource::Topic(name), &changes)?;
+        let topic = || ConfigResource::Topic(name);
+        // A user who may alter the settings need not have the right to describe them.
+        let was_in_budget = client
+            .configs(topic())
+            .is_ok_and(|before| is_in_budget(&before));
+        client.alter_configs(topic(), &changes)?;
         let changed = output::count(changes.len() as u64, "setting");
         writeln!(terminal::stdout(), "changed {changed} of topic {name:?}")?;
+        if was_in_budget
+            && let Ok(after) = client.configs(topic())
+            && !is_in_budget(&after)
+        {
+            let why = outside_budget(&after);
+            output::note(&format!(
+                "warning: topic {name:?} has left the retention budget: {why}"
+            ));
+        }
     }
     if let Some(count) = args.partitions {
         client.create_partitions(name, count)?;

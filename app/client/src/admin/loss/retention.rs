@@ -106,6 +106,12 @@ enum Cause {
     UncleanElection,
 }
 
+/// Whether the retention budget limits the topic that has the settings `configs`.
+#[must_use]
+pub fn is_in_budget(configs: &[Config]) -> bool {
+    Retention::new(&BrokerLevels::default(), &effective(configs)).is_in_budget
+}
+
 /// What writing an unlimited amount to the topic `name` would lose.
 pub fn of_writing(client: &mut Client, name: &str) -> Vec<String> {
     let configs = &match client.configs(ConfigResource::Topic(name)) {
