@@ -84,6 +84,25 @@ fn kafkas_default_file_is_valid_with_insecure_and_each_key_is_accounted_for() {
 }
 
 #[test]
+fn config_check_reports_a_key_without_effect_once_and_does_not_list_it() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = write_properties(dir.path(), "num.io.threads=8");
+    for source in [file.as_str(), "-cnum.io.threads=8"] {
+        let args = ["config", "check", source, "-cnum.partitions=2"];
+        let (table, report) = (stdout_of(&args), failure_of(&args).1);
+        assert!(
+            table.contains("num.partitions") && !table.contains("num.io"),
+            "{table}"
+        );
+        assert_eq!(
+            report.matches("num.io.threads has no effect").count(),
+            1,
+            "{report}"
+        );
+    }
+}
+
+#[test]
 fn broker_0_starts_from_a_file_and_variables_and_keeps_its_records() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = write_properties(dir.path(), KAFKA_DEFAULTS);

@@ -8,7 +8,9 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use highwater_metadata::settings::{Key, Update, effective_broker_keys, shown_configs};
+use highwater_metadata::settings::{
+    Key, Support, Update, broker_key, effective_broker_keys, shown_configs,
+};
 use serde_json::json;
 
 use super::failure::Failure;
@@ -149,11 +151,23 @@ fn changes(key: &Key) -> &'static str {
 fn check(args: &CheckArgs) -> Result<(), Failure> {
     let read = Sources::read_checked(args.file.as_deref(), &args.c);
     let (sources, settings) = read.map_err(Failure::usage)?;
-    for line in sources.report.lines() {
+    let mut lines = sources.report.lines();
+    let mut values = shown_configs(settings.values());
+    values.retain(|name, _| match broker_key(name) {
+        Ok(key) if matches!(key.support, Support::NoEffect) => {
+            let note = format!("{name} has no effect: {}", key.doc);
+            // The report covers only properties files and `KAFKA_*` variables.
+            if !lines.iter().any(|line| line.ends_with(&note)) {
+                lines.push(note);
+            }
+            false
+        }
+        _ => true,
+    });
+    for line in lines {
         writeln!(terminal::stderr(), "{line}")?;
     }
     highwater_node::check_settings(&settings)?;
-    let values = shown_configs(settings.values());
     let rows: Vec<_> = values
         .iter()
         .map(|(key, value)| vec![key.to_string(), to_readable(key, value)])
