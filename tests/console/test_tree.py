@@ -61,7 +61,7 @@ def test_of_a_million_names_the_most_recent_are_shown(tab, brokers):
     tab.rows(lambda rows: ["999", "1,000"] in [row[0:4:3] for row in rows])
     tab.save("tree-million")
     _, root = brokers.api("mqtt/tree", headers=basic("admin", admin_password(brokers)))
-    # The 16 MiB for the names hold about 86,000 of these.
+    # The cache has at most 16 MiB, which hold about 86,000 of these.
     assert 60_000 < root["children"][0]["published"] < 90_000, root
     tab.fill("path", "fleet/000/000")
     tab.press("Enter")

@@ -142,6 +142,7 @@ impl MemoryBudget {
             MemoryKind::FetchSessions => (5, usize::MAX),
             MemoryKind::MqttCache => (2, usize::MAX),
             MemoryKind::LoginCache => (5, usize::MAX),
+            MemoryKind::TopicTree => (5, 16 * MIB),
             MemoryKind::MqttDisconnects => (1, 32 * MIB),
             MemoryKind::Retries => return self.limit / 500,
             MemoryKind::MqttPublishes | MemoryKind::MqttPresence => (1_000, usize::MAX),

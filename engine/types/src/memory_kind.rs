@@ -114,6 +114,7 @@ kinds! {
         FetchSessions "fetch_session_bytes" "Fetch sessions",
         Retries "producer_retry_bytes" "Order of producers' retries",
         LoginCache "login_cache_bytes" "Decisions of the login hook",
+        TopicTree "topic_tree_bytes" "MQTT topic names for the console",
     }
 }
 

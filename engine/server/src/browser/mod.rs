@@ -142,7 +142,7 @@ impl Server {
             server: self.clone(),
             router: Router::new(self.broker.clone()),
             scans: Semaphore::new(SCANS_MAX),
-            published: PublishedNames::default(),
+            published: PublishedNames::new(&self.broker),
             keyless_count: Cell::new(0),
         }
     }

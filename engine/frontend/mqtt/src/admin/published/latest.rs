@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use highwater_runtime::Gauge;
 use highwater_types::{Offset, TopicIdPartition};
 
 /// The memory of an entry without its name and its preview.
@@ -46,16 +47,18 @@ pub(super) struct LatestMessages {
     by_name: BTreeMap<Box<str>, LatestMessage>,
     bytes: usize,
     bytes_max: usize,
+    gauge: Gauge,
     /// The recency of the newest evicted message. A new name needs a more recent one.
     evicted: Option<(i64, Offset)>,
 }
 
 impl LatestMessages {
-    pub(super) fn new(bytes_max: usize) -> Self {
+    pub(super) fn new(bytes_max: usize, gauge: Gauge) -> Self {
         Self {
             by_name: BTreeMap::new(),
             bytes: 0,
             bytes_max,
+            gauge,
             evicted: None,
         }
     }
@@ -83,7 +86,8 @@ impl LatestMessages {
             self.bytes += entry_len(name, &message);
             self.by_name.insert(name.into(), message);
         }
-        while self.bytes > self.bytes_max {
+        self.gauge.set(self.bytes);
+        while self.bytes > self.gauge.cache_size(self.bytes_max) {
             let mut all: Vec<_> = self.by_name.values().map(LatestMessage::recency).collect();
             let (_, &mut newest_evicted, _) = all.select_nth_unstable(self.by_name.len() / 4);
             self.remove_unless(|message| message.recency() > newest_evicted);
@@ -106,6 +110,7 @@ impl LatestMessages {
         self.bytes = entries
             .map(|(name, message)| entry_len(name, message))
             .sum();
+        self.gauge.set(self.bytes);
     }
 }
 
@@ -133,7 +138,7 @@ mod tests {
 
     #[test]
     fn the_offset_orders_the_messages_of_a_partition_and_the_time_orders_the_others() {
-        let mut latest = LatestMessages::new(1 << 20);
+        let mut latest = LatestMessages::new(1 << 20, Gauge::default());
         let mut offset_after = |message| {
             latest.add("a", message);
             let first = latest.starting_at(Bound::Unbounded).next();
@@ -147,7 +152,7 @@ mod tests {
 
     #[test]
     fn of_many_names_the_most_recent_are_kept_within_the_limit() {
-        let mut latest = LatestMessages::new(100 * (ENTRY_BYTES + 5));
+        let mut latest = LatestMessages::new(100 * (ENTRY_BYTES + 5), Gauge::default());
         for offset in (5_000..10_000).chain(0..5_000) {
             latest.add(&format!("{offset:05}"), message(0, offset, 1));
         }

@@ -16,7 +16,7 @@ use highwater_broker::Broker;
 use highwater_broker::access::{Records, Router};
 use highwater_protocol_peer::{SeekQuery, SeekTarget};
 use highwater_runtime::task::{Semaphore, timeout, yield_now};
-use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition};
+use highwater_types::{BrokerId, MemoryKind, Offset, TopicId, TopicIdPartition};
 use serde::Serialize;
 
 use self::latest::LatestMessages;
@@ -26,9 +26,6 @@ use crate::mapping::source::RecordMapper;
 use crate::mapping::{as_topic_name, remaining_seconds, topics};
 
 pub use latest::LatestMessage;
-
-/// The memory for the names and their previews: about 50,000 names.
-const MEMORY_BYTES_MAX: usize = 16 << 20;
 
 /// The length of a preview, in bytes.
 const PREVIEW_BYTES: usize = 128;
@@ -89,10 +86,13 @@ pub struct PublishedNames {
     read_bytes: Cell<(u64, usize)>,
 }
 
-impl Default for PublishedNames {
-    fn default() -> Self {
+impl PublishedNames {
+    /// Knows no name yet. The names are a cache of the memory account of `broker`.
+    #[must_use]
+    pub fn new(broker: &Broker) -> Self {
+        let (bytes_max, gauge) = broker.limit_monitor().memory().cache(MemoryKind::TopicTree);
         Self {
-            latest: RefCell::new(LatestMessages::new(MEMORY_BYTES_MAX)),
+            latest: RefCell::new(LatestMessages::new(bytes_max, gauge)),
             partitions: RefCell::default(),
             turn: Semaphore::new(1),
             refresh_count: Cell::new(0),
@@ -101,9 +101,7 @@ impl Default for PublishedNames {
             read_bytes: Cell::new((0, 0)),
         }
     }
-}
 
-impl PublishedNames {
     /// Reads more records, or waits for the query that is reading.
     pub(super) async fn refresh(&self, router: &Router) {
         let refresh_count = self.refresh_count.get();
