@@ -121,7 +121,13 @@ impl<'a> Connection<'a> {
         self.add_progress();
         if let Some(index) = write {
             let at = self.world.runtime.mono();
-            self.record(|it| it.writes[index].ack = Some(Ack { at, base_offset }));
+            self.record(|traffic| {
+                let write = &mut traffic.writes[index];
+                write.ack = Some(Ack { at, base_offset });
+                if let Some(record) = write.records.first() {
+                    self.world.chaos.usage().abandoned.on_ack(record.content);
+                }
+            });
         }
     }
 }

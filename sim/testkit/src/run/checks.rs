@@ -12,6 +12,7 @@ mod evidence;
 mod identities;
 mod pipeline;
 mod sessions;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod unacknowledged;
@@ -58,6 +59,18 @@ impl Evidence {
             !(matches!(finding.kind, Kind::NotStored | Kind::Unchecked)
                 && finding.topic.as_deref().is_some_and(is_covered))
         });
+        // At-least-once delivery allows what a retry does to the output.
+        for finding in &mut findings {
+            let is_output = declarations.pipelines.iter().any(|pipeline| {
+                pipeline.guarantee == Guarantee::AtLeastOnce
+                    && finding.topic.as_ref() == Some(&pipeline.route.output)
+            });
+            match finding.kind {
+                Kind::Duplicated if is_output => finding.severity = Severity::Info,
+                Kind::Reordered if is_output => finding.severity = Severity::Warning,
+                _ => {}
+            }
+        }
         for pipeline in &declarations.pipelines {
             match pipeline.check(self) {
                 Ok(more) => findings.extend(more),

@@ -47,7 +47,7 @@ impl Seed {
         let evidence = self.collect(ending).await?;
         let (mut findings, reasons) = self.judge(&evidence);
         if problem.is_none() && self.has_connected(&evidence) {
-            match self.run_check(&evidence).await? {
+            match self.run_check(&evidence, &findings).await? {
                 Ok(more) => findings.extend(more),
                 Err(failure) => problem = Some(failure),
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, between, stream};
 
+use super::abandoned::AbandonedWrites;
 use crate::traffic::Risk;
 
 /// A fault that was injected `n` times waits until the clients have worked for `n` times this long,
@@ -126,6 +127,7 @@ pub(crate) struct Usage {
     /// Whether no commit has succeeded since the last eviction. A second eviction could then
     /// fall into the same transaction, and make it time out.
     pub is_evicted: bool,
+    pub abandoned: AbandonedWrites,
     /// The open MQTT connections that have subscriptions.
     pub subscribers: BTreeSet<u64>,
     /// The time of the last progress, or else of the first [`Trigger`] after the last fault.
@@ -226,6 +228,9 @@ impl Planner {
         let undisturbed = now - since;
         let delay = REPEAT_DELAY.max(since.saturating_sub(self.last_fault.unwrap_or(since)));
         let awaits_commit = !self.has_committed && is_possible(FaultKind::KillAfterCommit);
+        let is_losing = usage.session_timeout.is_some()
+            && usage.abandoned.exist(now)
+            && undisturbed < COMMIT_WAIT;
         let priority = |candidate: &Candidate| match candidate.count {
             0 => usage.priority(candidate.kind, trigger),
             _ => Priority::Other,
@@ -244,6 +249,7 @@ impl Planner {
         let (index, _) = (self.candidates.iter().enumerate())
             .filter(|(_, candidate)| candidate.trigger == trigger && is_due(candidate))
             .filter(|(_, candidate)| !(candidate.kind == FaultKind::Evict && usage.is_evicted))
+            .filter(|(_, candidate)| !is_losing || candidate.kind == FaultKind::KillAfterCommit)
             .filter(|(_, candidate)| is_possible(candidate.kind))
             .min_by_key(|(_, candidate)| (candidate.count, priority(candidate)))?;
         self.candidates[index].count += 1;

@@ -92,6 +92,9 @@ impl Observer for KafkaObserver {
                     is_commit: request.committed,
                 };
                 connection.record(|traffic| traffic.transaction_ends.push(end));
+                if !request.committed {
+                    connection.world.chaos.usage().abandoned.on_abort();
+                }
                 request.committed.then_some(Trigger::CommitTransaction)
             }
             Request::ShareFetch(_) => Some(Trigger::Fetch),
@@ -115,7 +118,9 @@ impl Observer for KafkaObserver {
             _ => match ResponseError::try_from_code(pending.member_error(frame)?) {
                 None if pending.has_new_offsets || pending.key == ApiKey::ShareAcknowledge => {
                     connection.add_progress();
-                    connection.world.chaos.usage().is_evicted = false;
+                    let mut usage = connection.world.chaos.usage();
+                    usage.is_evicted = false;
+                    usage.abandoned.on_commit(connection.world.clock.elapsed());
                     connection.world.chaos.committed.notify_waiters();
                 }
                 None => {}
@@ -135,7 +140,14 @@ impl KafkaObserver {
                 let partition = (id, data.partition);
                 self.fetch_offsets.insert(partition, data.fetch_offset);
                 let position = (connection.origin(), data.fetch_offset);
-                connection.record(|traffic| traffic.positions.insert(partition, position));
+                let previous =
+                    connection.record(|traffic| traffic.positions.insert(partition, position));
+                if previous
+                    .flatten()
+                    .is_some_and(|(_, offset)| data.fetch_offset < offset)
+                {
+                    connection.world.chaos.usage().abandoned.clear();
+                }
             }
         }
     }

@@ -108,7 +108,11 @@ impl Observer for MqttObserver {
             Packet::PubAck(ack) | Packet::PubRec(ack) if !ack.reason.is_error() => {
                 connection.acknowledge(self.writes.remove(&ack.packet_id), None);
             }
-            Packet::SubAck(ack) => self.subscribed(connection, ack),
+            Packet::SubAck(ack) => {
+                let now = connection.world.clock.elapsed();
+                connection.world.chaos.usage().last_active = Some(now);
+                self.subscribed(connection, ack);
+            }
             Packet::Publish(publish) => {
                 // A client that resumes its session need not subscribe again.
                 connection

@@ -16,6 +16,9 @@ pub const HANDLE_SEND_ERRORS: &str = "handle the error of each send: send the re
     but do not go on or commit without it; a longer delivery timeout makes such errors rarer";
 pub const FLUSH_BEFORE_EXIT: &str = "before the program exits, wait for the result of every send \
     (flush without a short timeout), and fail unless all have succeeded";
+pub const MARK_AFTER_ACK: &str = "mark a record as sent only after its acknowledgement";
+pub const WAIT_FOR_EVERY_SEND: &str = "wait for the result of every send and handle its error, before \
+    the program marks the record as sent or exits";
 pub const RETRY_TRANSACTION: &str =
     "commit each transaction, and repeat it or fail if it was aborted";
 

@@ -258,11 +258,30 @@ impl<'a> RecordHistory<'a, '_> {
             .filter(|(_, record)| record.content == content);
         if let (Some(first), Some(last), 2..) = (writes.next(), writes.next_back(), copies.count())
         {
-            let text = format!("{name} was sent more than once, and the log has each copy");
-            let fix = "let the consumers deduplicate by a record id; a send that has timed out may still be stored";
-            return Cause::new(&first.origin, text, fix)
-                .with_steps([first, last].map(|write| evidence.write_step(write)))
-                .with_fault(fault_at(&evidence.faults, first.origin.at));
+            let kill = evidence
+                .kill_of(&first.origin)
+                .filter(|_| last.origin.incarnation != first.origin.incarnation);
+            let (reason, fix) = match (kill, &first.mode) {
+                (Some(_), _) => (
+                    "the process was killed, and the next one sent it again",
+                    "write the records and the program's progress in one transaction, or let the consumers deduplicate by a record id",
+                ),
+                (None, Mode::Idempotent) => (
+                    "its send timed out although it was stored, and the application sent it again as a new record",
+                    "leave retries to the idempotent producer, with a long delivery timeout, or let the consumers deduplicate by a record id",
+                ),
+                (None, _) => (
+                    "it was sent again",
+                    "let the consumers deduplicate by a record id",
+                ),
+            };
+            return Cause::new(
+                &first.origin,
+                format!("the log has {name} more than once: {reason}"),
+                fix,
+            )
+            .with_steps([first, last].map(|write| evidence.write_step(write)))
+            .with_fault(kill.or(fault_at(&evidence.faults, first.origin.at)));
         }
         let fetch = self.input.fetches_of(self.position).next();
         let origin = fetch.map(|fetch| fetch.origin.clone()).unwrap_or_default();

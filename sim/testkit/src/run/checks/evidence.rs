@@ -57,7 +57,9 @@ impl Evidence {
                 .fetches
                 .iter()
                 .any(|it| is_checked(&it.origin, it.topic))
-            || sessions.any(|(_, session)| !session.received.is_empty())
+            || sessions.any(|(_, session)| {
+                !session.subscriptions.is_empty() || !session.received.is_empty()
+            })
     }
 
     /// The MQTT connections of the command.

@@ -1,5 +1,6 @@
 //! Checks the user's declaration that each record of one topic gives one record in another.
 
+mod behind;
 mod comparison;
 mod order;
 mod surplus;
@@ -82,7 +83,7 @@ impl Pipeline<'_> {
         if findings.is_empty() {
             findings.extend(comparison.ambiguous());
         }
-        findings.extend(order::commit_behind(&comparison));
+        findings.extend(behind::commit_behind(&comparison));
         if let Some(group) = input.group {
             for finding in &mut findings {
                 finding.subject.merge(Actor::Group(group.to_owned()).into());
@@ -99,7 +100,7 @@ impl Pipeline<'_> {
         let comparison = self.compare(evidence).ok().filter(Comparison::is_complete);
         let (verb, patience) = match &comparison {
             _ if count == 0 => return None,
-            Some(comparison) if order::has_committed_short(comparison) => return None,
+            Some(comparison) if behind::has_committed_short(comparison) => return None,
             Some(_) if input.lags().is_empty() && input.commits().next().is_some() => return None,
             Some(_) => ("commit", Patience::Commit),
             None => ("process and commit", Patience::Recovery),

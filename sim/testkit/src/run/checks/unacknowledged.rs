@@ -148,7 +148,7 @@ fn finding(evidence: &Evidence, outcome: Outcome, write: &Write, records: &str) 
     let (text, fix) = match write.mode {
         _ if kill.is_some() => (
             "the client was killed, and the next process did not send the same records again",
-            "mark a record as sent only after its acknowledgement",
+            advice::MARK_AFTER_ACK,
         ),
         Mode::Transactional { .. } => (
             "their transaction was not committed, and the client did not repeat it",

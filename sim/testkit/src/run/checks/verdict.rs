@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_types::TopicId;
 
-use super::Evidence;
 use super::cause::{self, Cause, RecordHistory};
 use super::consumption::Consumption;
+use super::{Evidence, suspects};
 use crate::run::finding::{Finding, Kind, counted};
 use crate::run::stored::Position;
 use crate::traffic::Origin;
-use crate::world::FaultKind;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Complaint {
@@ -23,19 +22,26 @@ pub(in crate::run) fn record_id(topic: &str, (partition, offset): Position) -> S
     format!("{topic}/{partition}/{offset}")
 }
 
-/// Returns at least one finding. `output` is what the check has printed.
+/// Returns at least one finding. `output` is what the check has printed, and `known` has the
+/// findings of the kit.
 pub(in crate::run) fn check_failed(
     evidence: &Evidence,
+    known: &[Finding],
     status: &str,
     output: &str,
 ) -> Vec<Finding> {
     let mut named = BTreeMap::<_, BTreeSet<_>>::new();
-    for (complaint, topic, position) in output.lines().filter_map(|line| parse(evidence, line)) {
-        named
-            .entry((complaint, topic))
-            .or_default()
-            .insert(position);
+    let mut complaints = BTreeSet::new();
+    for (complaint, record) in output.lines().filter_map(|line| parse(evidence, line)) {
+        complaints.insert(complaint);
+        if let Some((topic, position)) = record {
+            named
+                .entry((complaint, topic))
+                .or_default()
+                .insert(position);
+        }
     }
+    complaints.retain(|complaint| !named.keys().any(|(named, _)| named == complaint));
     let mut findings = Vec::new();
     for ((complaint, topic), positions) in named {
         let input = &Consumption::new(evidence, topic, None);
@@ -61,44 +67,51 @@ pub(in crate::run) fn check_failed(
             );
         }
     }
-    if findings.is_empty() {
-        findings.push(
-            unexplained(evidence)
-                .into_finding(Kind::CheckFailed, format!("--check failed with {status}")),
+    for complaint in complaints {
+        let (cause, results) = match complaint {
+            Complaint::Missing => (suspects::of_missing(evidence, known), "too few"),
+            Complaint::Repeated => (suspects::of_repeated(evidence), "too many"),
+        };
+        let message = format!(
+            "--check found {results} results, and named no record; this is the likely cause"
         );
+        findings.extend(cause.map(|cause| cause.into_finding(Kind::CheckFailed, message)));
+    }
+    if findings.is_empty() {
+        let message = format!("--check failed with {status}");
+        findings.push(unexplained(evidence, known).into_finding(Kind::CheckFailed, message));
     }
     findings
 }
 
-fn parse(evidence: &Evidence, line: &str) -> Option<(Complaint, TopicId, Position)> {
+/// A complaint, and the record that follows it if the logs have that.
+fn parse(evidence: &Evidence, line: &str) -> Option<(Complaint, Option<(TopicId, Position)>)> {
     let mut words = line.split_whitespace();
-    let complaint = match words.next()? {
+    let complaint = match words.next()?.trim_end_matches(':') {
         "missing" => Complaint::Missing,
         "repeated" => Complaint::Repeated,
         _ => return None,
     };
-    let mut parts = words.next()?.split('/');
-    let (id, topic) = evidence.stored.topic(parts.next()?)?;
-    let position = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-    topic.get(position).map(|_| (complaint, id, position))
+    let record = words.next().and_then(|id| {
+        let mut parts = id.split('/');
+        let (id, topic) = evidence.stored.topic(parts.next()?)?;
+        let position = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        topic.get(position).map(|_| (id, position))
+    });
+    Some((complaint, record))
 }
 
 /// Lists what may have led to a loss or a repeat.
-fn unexplained(evidence: &Evidence) -> Cause<'_> {
-    let mut text = "the check has named no record".to_owned();
-    if evidence
-        .faults
-        .iter()
-        .any(|fault| fault.kind == FaultKind::KillAfterCommit)
-    {
-        text += "; a kill directly after a commit loses results that are stored after their commit";
+fn unexplained<'a>(evidence: &'a Evidence, known: &[Finding]) -> Cause<'a> {
+    let mut text = "the check has not said what is wrong".to_owned();
+    if let Some(cause) = suspects::of_missing(evidence, known) {
+        text += &format!(". If results are missing: {}", cause.text);
     }
-    if evidence.traffic.refetches().next().is_some() {
-        text +=
-            "; records were delivered again, which repeats results unless processing is idempotent";
+    if let Some(cause) = suspects::of_repeated(evidence) {
+        text += &format!(". If results are repeated: {}", cause.text);
     }
-    let fix = "see the check's output; if it prints `missing ID` or `repeated ID` with the id of an \
-        input record, the report explains what happened to that record";
+    let fix = "see the check's output; if it prints a line that begins with `missing` or `repeated`, \
+        and if possible continues with the id of an input record, the report names the cause";
     let last = evidence.traffic.writes.last().map(|write| &write.origin);
     let origin = evidence
         .traffic

@@ -20,6 +20,7 @@ impl Seed {
     pub(super) async fn run_check(
         &self,
         evidence: &Evidence,
+        findings: &[Finding],
     ) -> Result<Result<Vec<Finding>, Problem>> {
         let Some(script) = &self.options.check else {
             return Ok(Ok(Vec::new()));
@@ -36,7 +37,12 @@ impl Seed {
             Some(status) => {
                 let output = fs::read(&log).unwrap_or_default();
                 let output = String::from_utf8_lossy(&output);
-                return Ok(Ok(check_failed(evidence, &status.to_string(), &output)));
+                return Ok(Ok(check_failed(
+                    evidence,
+                    findings,
+                    &status.to_string(),
+                    &output,
+                )));
             }
             None => Problem::new(Status::Hung, "--check did not exit within --timeout"),
         };

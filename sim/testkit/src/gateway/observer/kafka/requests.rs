@@ -122,6 +122,15 @@ pub(super) fn produce(
                         .collect(),
                     ack: None,
                 });
+                let sent = traffic.writes.last().filter(|write| write.expects_ack());
+                if let Some(record) = sent.and_then(|write| write.records.first()) {
+                    let world = connection.world;
+                    world
+                        .chaos
+                        .usage()
+                        .abandoned
+                        .on_send(record.content, world.clock.elapsed());
+                }
             });
         }
     }

@@ -7,7 +7,7 @@ use highwater_types::TopicId;
 use crate::matching::Matching;
 use crate::run::checks::cause::{self, Cause, RecordHistory};
 use crate::run::checks::consumption::Consumption;
-use crate::run::finding::{Finding, Kind, counted};
+use crate::run::finding::{Finding, Kind, Step, counted};
 use crate::run::stored::Position;
 use crate::traffic::{Fingerprint, Write};
 
@@ -146,7 +146,14 @@ impl<'a> Comparison<'a> {
                 if positions
                     .iter()
                     .all(|position| self.input.is_jumped(*position))
-                    && self.input.evidence.is_given_up(write) =>
+                    && self.input.evidence.is_given_up(write)
+                    && (!write.is_transactional()
+                        || self
+                            .input
+                            .evidence
+                            .traffic
+                            .transaction_end(write)
+                            .is_some_and(|end| !end.is_commit)) =>
             {
                 cause::failed_output(&self.input, write).into_finding(Kind::Unprocessed, message)
             }
@@ -154,7 +161,12 @@ impl<'a> Comparison<'a> {
                 let fix = "see whether the command is stuck; raise --idle or --duration if it needs more \
                     time; --allow unprocessed accepts this";
                 let origin = self.input.reader().cloned().unwrap_or_default();
+                let evidence = self.input.evidence;
+                let commit = self.input.commits().next_back();
                 Finding::new(Kind::Unprocessed, &origin, message, fix)
+                    .with_steps(commit.map(|commit| self.input.commit_step(commit)))
+                    .with_steps(self.writes.last().map(|write| evidence.write_step(write)))
+                    .with_steps(evidence.faults.last().map(Step::of_fault))
             }
         };
         Some(finding.with_records(name, positions))

@@ -5,11 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::comparison::Comparison;
-use crate::run::checks::backlog::Patience;
+use crate::run::checks::advice;
 use crate::run::checks::cause::Cause;
-use crate::run::checks::consumption::REACTION_TIME;
-use crate::run::checks::{Ending, advice};
-use crate::run::finding::{Finding, Kind, Severity, Step, counted};
+use crate::run::finding::{Finding, Kind, Step, counted};
 use crate::run::stored::Position;
 use crate::traffic::{Commit, Write};
 
@@ -129,51 +127,6 @@ pub(super) fn committed_early(comparison: &Comparison<'_>) -> Option<Finding> {
         .map(|record| record.position);
     let finding = cause.into_finding(Kind::CommittedEarly, message);
     Some(finding.with_records(input.name(), positions.collect()))
-}
-
-pub(super) fn commit_behind(comparison: &Comparison<'_>) -> Option<Finding> {
-    let (input, evidence) = (&comparison.input, comparison.input.evidence);
-    let lags = input.lags();
-    // A share group has offsets, but no commit requests.
-    let is_shared = input.has_offsets() && input.commits().next().is_none();
-    if lags.is_empty() || is_shared || !comparison.is_complete() {
-        return None;
-    }
-    let finished = finished(comparison);
-    let had_time = match evidence.ending {
-        Ending::Exited => true,
-        Ending::Terminated { at } => at >= finished + Patience::Commit.duration(),
-        Ending::Failed => false,
-    };
-    let is_undisturbed = lags.iter().any(|lag| {
-        lag.commit
-            .is_none_or(|commit| !evidence.has_fault(commit.origin.at..=finished + REACTION_TIME))
-    });
-    let mut finding = input.commit_behind()?;
-    if !(has_committed_short(comparison) || had_time && is_undisturbed) {
-        finding.severity = Severity::Info;
-    }
-    Some(finding)
-}
-
-/// Whether a commit has stayed behind although all outputs were written before it, or with it.
-pub(super) fn has_committed_short(comparison: &Comparison<'_>) -> bool {
-    let (finished, lags) = (finished(comparison), comparison.input.lags());
-    let mut commits = lags.iter().filter_map(|lag| lag.commit);
-    comparison.input.is_off_by_one()
-        || comparison.ambiguous().is_none()
-            && commits.any(|commit| {
-                commit.is_transactional || commit.origin.at >= finished + REACTION_TIME
-            })
-}
-
-/// The time of the last output.
-fn finished(comparison: &Comparison<'_>) -> Duration {
-    let times = comparison
-        .writes
-        .iter()
-        .map(|write| write.ack.map_or(write.origin.at, |ack| ack.at));
-    times.max().unwrap_or_default()
 }
 
 /// By id, in the order of [`Output::safe`].

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::behind;
 use super::comparison::Comparison;
 use crate::run::checks::cause::Cause;
 use crate::run::checks::{advice, writes};
@@ -103,7 +104,7 @@ fn explain(comparison: &Comparison<'_>, write: &Write) -> (&'static str, &'stati
             "the offsets are committed outside the transaction, so the output can be committed without them",
             fix,
         )
-    } else if input.is_off_by_one() {
+    } else if input.is_off_by_one() || behind::off_by_one(comparison).is_some() {
         (
             "each commit has the offset of the last processed record",
             advice::COMMIT_NEXT_OFFSET,

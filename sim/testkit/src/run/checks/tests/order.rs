@@ -186,7 +186,7 @@ fn an_output_for_an_aborted_record_is_no_finding_of_its_own() {
 fn the_records_that_a_check_names_are_explained() {
     let fixes = |steps, output| {
         Vec::from_iter(
-            check_failed(&script(steps), "1", output)
+            check_failed(&script(steps), &[], "1", output)
                 .iter()
                 .map(|finding| finding.fix),
         )
@@ -199,5 +199,74 @@ fn the_records_that_a_check_names_are_explained() {
         fixes("!<3", "repeated in/0/0\nrepeated in/0/2"),
         [advice::PROCESS_IDEMPOTENTLY]
     );
-    assert!(fixes("3", "missing in/7/0\nmissing in/-1/0\nmissing")[0].contains("missing ID"));
+    assert_eq!(
+        fixes("3!", "missing in/7/0\nmissing in/-1/0"),
+        [advice::COMMIT_AFTER_PROCESSING]
+    );
+    assert_eq!(
+        fixes("1!<3", "repeated: 7 points too many"),
+        [advice::PROCESS_IDEMPOTENTLY]
+    );
+    assert!(fixes("3!", "wrong")[0].contains("`missing` or `repeated`"));
+}
+
+#[test]
+fn a_commit_that_is_one_short_shows_before_the_input_is_finished() {
+    let unfinished = |steps| {
+        let mut evidence = script(steps);
+        evidence.stored.topics.insert(INPUT, topic("in", "abcde"));
+        errors(&evidence, Guarantee::AtLeastOnce)
+    };
+    assert_eq!(
+        unfinished("aA0bB1cC2"),
+        [(Kind::CommitBehind, advice::COMMIT_NEXT_OFFSET)]
+    );
+    assert_eq!(unfinished("aA0bB1cC3"), []);
+    assert_eq!(unfinished("aAbB1"), []);
+}
+
+#[test]
+fn one_committed_transaction_shows_a_commit_that_is_one_short() {
+    let fixes = |is_commit| {
+        let mut evidence = script("aAbB1");
+        evidence.traffic.commits[0].is_transactional = true;
+        let end = TransactionEnd {
+            origin: origin(9),
+            producer: 1,
+            is_commit,
+        };
+        evidence.traffic.transaction_ends.push(end);
+        errors(&evidence, Guarantee::AtLeastOnce)
+    };
+    assert_eq!(
+        fixes(true),
+        [(Kind::CommitBehind, advice::COMMIT_NEXT_OFFSET)]
+    );
+    assert_eq!(fixes(false), []);
+}
+
+#[test]
+fn a_retry_may_repeat_only_the_output_of_an_at_least_once_pipeline() {
+    let mut evidence = script("aaAbBcC3");
+    evidence.stored.topics.insert(OUTPUT, topic("out", "abca"));
+    for write in &mut evidence.traffic.writes {
+        write.mode = Mode::Plain { acks: -1 };
+    }
+    let severity = |guarantee| {
+        let route = &"in:out".parse().unwrap();
+        let pipelines = vec![Pipeline { route, guarantee }];
+        let (findings, _) = evidence.judge(&Declarations {
+            pipelines,
+            ..Declarations::default()
+        });
+        findings
+            .iter()
+            .find(|finding| finding.kind == Kind::Duplicated)
+            .unwrap()
+            .severity
+    };
+    assert_eq!(
+        [Guarantee::AtLeastOnce, Guarantee::ExactlyOnce].map(severity),
+        [Severity::Info, Severity::Error]
+    );
 }
