@@ -18,7 +18,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [clusters, other_simulations, real_brokers, platforms]
+        steps: [clusters, other_simulations, real_brokers, soak, platforms]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm

@@ -43,7 +43,7 @@ def pytest_addoption(parser):
     add("--screenshots", type=Path, metavar="DIRECTORY", help="console, timeline: save screenshots")
     add("--seed", type=int, default=random.randrange(1_000_000), help="ledgers: selects the faults (default: random)")
     add("--rounds", type=int, help="ledgers: the number of faults (default: 50 on one node, 12 on three)")
-    add("--minutes", type=float, help="ledgers, on three nodes: run for this long instead")
+    add("--minutes", type=float, help="ledgers, on three nodes: run for this long instead; the duration of test_soak.py (default: 120)")
     add("--fault", action="append", default=[], help="ledgers, on three nodes: only this fault of ledgers/faults.py; may repeat")
     add("--volumes", type=float, default=10, help="object_store: the size of the large topic, in volumes (default: 10)")
     add("--self-test", action="store_true", help="ledgers: also corrupt the results of the run; the checks must detect that")

@@ -19,6 +19,11 @@ def value_at(offset):
     return b"%10d" % offset + TEXT[start:start + VALUE_BYTES - 10]
 
 
+def pushed_offset(headers):
+    """The offset that a record had before a push link copied it."""
+    return int(dict(headers)["highwater.offset"])
+
+
 class Bulk:
     """Adds a producer and a consumer of the single partition of `topic` to `load`. `end` is the acknowledged end offset."""
 
@@ -41,22 +46,30 @@ class Bulk:
             producer.poll(0)
         equal(producer.flush(60), 0, "unsent records")
 
-    def read(self, is_done, start=0):
-        """Checks each record from `start` until `is_done(position)`."""
-        consumer = ck.Consumer(self.load.settings(group_id=self.topic, enable_auto_commit=False, auto_offset_reset="error"))
-        consumer.assign([ck.TopicPartition(self.topic, 0, start)])
+    def read(self, is_done, start=0, bootstrap=None, topic=None):
+        """Checks each record from `start` until `is_done(position)`, and returns that position.
+
+        With `bootstrap` and `topic`, it reads a link's copy. One with another name is that of a push link, which may repeat records.
+        """
+        bootstrap, topic = bootstrap or self.load.bootstrap, topic or self.topic
+        is_pushed, place = topic != self.topic, f"{topic} at {bootstrap}"
+        consumer = ck.Consumer(self.load.settings(bootstrap_servers=bootstrap, group_id=topic, enable_auto_commit=False, auto_offset_reset="error"))
+        consumer.assign([ck.TopicPartition(topic, 0, start)])
         position, deadline = start, time.monotonic() + STALL_S
         while not is_done(position):
-            assert time.monotonic() < deadline, f"the consumer of {self.topic} has stalled at offset {position}"
+            assert time.monotonic() < deadline, f"the consumer of {place} has stalled at offset {position}"
             for message in consumer.consume(500, 0.5):
-                equal(message.error(), None, f"the error at offset {position} of {self.topic}")
-                offset = message.offset()
+                equal(message.error(), None, f"the error at offset {position} of {place}")
+                offset = pushed_offset(message.headers()) if is_pushed else message.offset()
+                assert message.value() == value_at(offset), f"offset {offset} of {place} has another value"
+                if is_pushed and offset < position:
+                    continue
                 # Up to `KEYS` records are committed before the producer knows.
                 is_compacted = self.topic == "compacted" and position < offset <= self.end
-                assert offset == position or is_compacted, f"offset {offset} of {self.topic} came in place of {position}"
-                assert message.value() == value_at(offset), f"offset {offset} of {self.topic} has another value"
+                assert offset == position or is_compacted, f"offset {offset} of {place} came in place of {position}"
                 position, deadline = offset + 1, time.monotonic() + STALL_S
         consumer.close()
+        return position
 
     def read_again(self, count):
         """Checks the newest `count` records."""

@@ -1,6 +1,7 @@
-"""Three nodes run for an hour under both ledgers, while 20 GB pass through retention, compaction, packing, the tier and backups.
+"""Three nodes run for two hours under both ledgers, while 40 GB pass through retention, compaction, packing, the tier and backups.
 
-Memory, descriptors, mappings and disk usage must reach a plateau. `--minutes` changes the duration, but not the rate.
+A pull link and a push link copy the records to a fourth node, which is a cluster of its own. On all four, memory, descriptors,
+mappings, threads and disk usage must reach a plateau. `--minutes` changes the duration, but not the rate.
 """
 
 import os
@@ -18,23 +19,32 @@ from harness.checks import equal
 from harness.process import run
 
 from .bulk import VALUE_BYTES, Bulk
+from .linked import PREFIX, LinkedCluster
 from .test_single_node import summary
-from .test_upgrade import Workload
+from .test_upgrade import Workload, grow_raft_log
 
 pytestmark = [pytest.mark.highwater_only, pytest.mark.slow]
 
+MINUTES = 120
 BYTES_PER_HOUR_MIN = 20e9
 BYTES_PER_S = 2e6  # of each topic
 RETAINED_BYTES = 256 << 20
 TOPICS = {"deleted": [f"retention.bytes={RETAINED_BYTES}"],
           "compacted": ["cleanup.policy=compact"],
           "tiered": [f"retention.bytes={RETAINED_BYTES}", "remote.storage.enable=true", f"local.retention.bytes={RETAINED_BYTES // 8}"]}
-SETTINGS = {"log.segment.bytes": 32 << 20, "log.retention.check.interval.ms": 10_000, "log.segment.compression.delay.ms": 5_000,
-            "backup.interval.ms": 120_000, "backup.retention.count": 2, "remote.storage.delete.delay.ms": 60_000}
+LOG_SETTINGS = {"log.segment.bytes": 32 << 20, "log.retention.check.interval.ms": 10_000, "log.segment.compression.delay.ms": 5_000}
+SETTINGS = LOG_SETTINGS | {"backup.interval.ms": 120_000, "backup.retention.count": 2, "remote.storage.delete.delay.ms": 60_000}
 SAMPLE_S = 10
 SAMPLES_PER_READ = 12
+# A broker keeps the Raft log in memory until it has 4 MiB and is replaced by a snapshot. The links alone would take
+# hours to fill it, which would look like a leak. With these changes it is replaced every few minutes.
+QUOTAS_PER_SAMPLE = 100
 # The median of the last quarter of the run may exceed that of the second by this factor.
 GROWTH_MAX = 1.15
+# The pools for the disk and the object store start threads on demand, up to 79 in all, and keep them. One burst can add 30.
+POOL_THREAD, POOL_THREADS_MAX = re.compile(r"highwater-(io|store)"), 79
+# A stack and a signal stack, each with a guard page.
+MAPPINGS_PER_THREAD = 4
 COUNTERS = ("compaction_read_bytes", "packing_read_bytes", "remote_uploaded_bytes", "remote_downloaded_bytes", "remote_deleted_objects")
 FAILURES = ("compaction_failures", "packing_failures", "remote_errors")
 
@@ -46,7 +56,7 @@ def disk_mib(*directories):
 
 def count_handles(lines):
     """Counts descriptors or mappings, except for the existing segments of the ledgers' topics, which keep all records."""
-    return sum(not re.search(rf"/data/(?!__|{'|'.join(TOPICS)})[^/]+/\d+\.msg$", it) for it in lines)
+    return sum(not re.search(rf"/data/(?!__|({PREFIX})?({'|'.join(TOPICS)}))[^/]+/\d+\.msg$", it) for it in lines)
 
 
 def open_files(process):
@@ -55,14 +65,24 @@ def open_files(process):
             yield os.readlink(link)
 
 
-def sample(nodes, store):
+def thread_names(process):
+    for thread in (process / "task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            yield (thread / "comm").read_text()
+
+
+def sample(brokers, store):
     values = {"MiB in the object store": disk_mib(store)}
-    for node, broker in nodes.brokers.items():
+    for node, broker in brokers.items():
         process = Path(f"/proc/{broker.pid}")
+        threads = list(thread_names(process))
+        pooled_count = sum(bool(POOL_THREAD.match(name)) for name in threads)
+        assert pooled_count <= POOL_THREADS_MAX, f"node {node} has {pooled_count} threads in its pools"
         values |= {f"MiB of memory {node}": int(re.search(r"RssAnon:\s*(\d+)", (process / "status").read_text())[1]) >> 10,
+                   f"other threads {node}": len(threads) - pooled_count,
                    f"descriptors {node}": count_handles(open_files(process)),
-                   f"mappings {node}": count_handles((process / "maps").read_text().splitlines()),
-                   f"MiB on disk {node}": disk_mib(*(broker.data / f"{topic}-0" for topic in TOPICS))}
+                   f"mappings {node}": count_handles((process / "maps").read_text().splitlines()) - MAPPINGS_PER_THREAD * pooled_count,
+                   f"MiB on disk {node}": disk_mib(*(path for topic in TOPICS for path in broker.data.glob(f"*{topic}-0")))}
     return values
 
 
@@ -87,18 +107,23 @@ def totals(nodes, names):
 
 @pytest.mark.timeout(0)
 def test_nothing_is_lost_and_resource_usage_reaches_a_plateau(launcher, pytestconfig):
-    minutes, store = pytestconfig.option.minutes or 60, launcher.directory / "store"
+    minutes, store = pytestconfig.option.minutes or MINUTES, launcher.directory / "store"
     store.mkdir()
     nodes = launcher.cluster(3, SETTINGS | {"remote.storage.url": store.as_uri()}, listeners=("kafka", "mqtt", "http")).start()
+    copy = launcher.cluster(1, LOG_SETTINGS, listeners=("kafka", "http")).start()
     nodes.await_whole()
     for topic, settings in TOPICS.items():
         run(nodes.binary, "topic", "create", topic, "-p1", *(f"-c{it}" for it in settings), "-b", nodes.bootstrap)
     workload = Workload(nodes)
     bulks = [Bulk(workload.load, topic, BYTES_PER_S) for topic in TOPICS]
+    linked = LinkedCluster(nodes, copy, mirrored=bulks[:2], pushed=bulks[2], pushed_settings=TOPICS["deleted"])
+    brokers = nodes.brokers | {"linked": copy.brokers[1]}
     samples, end = [], time.monotonic() + 60 * minutes
     while time.monotonic() < end:
         time.sleep(SAMPLE_S)
-        samples.append(sample(nodes, store))
+        for cluster in (nodes, copy):
+            grow_raft_log(cluster.brokers[1], QUOTAS_PER_SAMPLE)
+        samples.append(sample(brokers, store))
         equal(workload.book.faults, [], "failed clients")
         if len(samples) % SAMPLES_PER_READ == 0:
             workload.await_progress(samples[-1])
@@ -109,6 +134,7 @@ def test_nothing_is_lost_and_resource_usage_reaches_a_plateau(launcher, pytestco
     print(f"{produced / 1e9:.1f} GB produced; {counters}; {summary(workload.load, workload.mqtt)}")
     without_plateau = growing(samples)
     workload.copier.verify(workload.verify())
+    linked.verify()
     print(nodes.command("backup", "verify", "-b", nodes.bootstrap))
     assert produced >= BYTES_PER_HOUR_MIN * minutes / 60 and all(counters.values()), "the run did too little"
     equal(totals(nodes, FAILURES), dict.fromkeys(FAILURES, 0), "failures")

@@ -213,17 +213,23 @@ def force_compaction(operator):
     eventually(lambda: read_all(operator.nodes.bootstrap, COMPACTED) == COMPACTED, "the compacted log", WAIT_S)
 
 
+def grow_raft_log(broker, quota_count):
+    """Sets and removes quotas with long names. Each adds 2 kB to the Raft log, and nothing to the metadata."""
+    with Connection(broker.bootstrap) as connection:
+        for removes in (False, True):
+            entries = [{"Entity": [{"EntityType": "client-id", "EntityName": f"{number:01000}"}],
+                        "Ops": [{"Key": "producer_byte_rate", "Value": 1e6, "Remove": removes}]} for number in range(quota_count)]
+            results = connection.call("AlterClientQuotas", 1, {"Entries": entries}, timeout=WAIT_S)["Entries"]
+            equal({it["ErrorCode"] for it in results}, {0}, "the errors of AlterClientQuotas")
+
+
 def force_raft_snapshot(operator):
-    """Sets and removes quotas with long names until the canary starts a Raft log file, which begins with a snapshot."""
+    """Grows the Raft log until the canary starts a Raft log file, which begins with a snapshot."""
     def newest():
         return max(operator.nodes.brokers[CANARY].data.glob("quorum/*.raft"))
 
     def fill():
-        for removes in (False, True):
-            entries = [{"Entity": [{"EntityType": "client-id", "EntityName": f"{number:01000}"}],
-                        "Ops": [{"Key": "producer_byte_rate", "Value": 1e6, "Remove": removes}]} for number in range(200)]
-            results = operator.call(CANARY, "AlterClientQuotas", 1, Entries=entries)["Entries"]
-            equal({it["ErrorCode"] for it in results}, {0}, "the errors of AlterClientQuotas")
+        grow_raft_log(operator.nodes.brokers[CANARY], 200)
         return newest() > before
 
     before = newest()
