@@ -128,9 +128,11 @@ impl Seed {
         }
         let (findings, mut reasons) = evidence.judge(&options.declarations());
         if !evidence.has_checked_records() {
-            let reason = "nothing was checked: the logs have no record that the command wrote or received; \
-                see its output, or write input with --setup";
-            reasons.push(reason.into());
+            let advice = match options.setup {
+                Some(_) => "see its output, and the timeline",
+                None => "see its output, or write input with --setup",
+            };
+            reasons.push(format!("nothing was checked: the logs have no record that the command wrote or received; {advice}"));
         }
         if evidence.faults.is_empty() && !options.no_faults {
             let reason =

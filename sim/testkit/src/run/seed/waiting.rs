@@ -93,10 +93,12 @@ impl<'a> Watch<'a> {
         }
         let Some(connected) = self.connected else {
             if now >= self.started + 2 * NOTICE_DELAY {
-                self.notices.say(
-                    now,
-                    format!("waits for the command to connect; {CONNECT_ADVICE}"),
-                );
+                let text = if world.chaos.injected.borrow().is_empty() {
+                    format!("waits for the command to connect; {CONNECT_ADVICE}")
+                } else {
+                    "waits for the restarted command to connect".to_owned()
+                };
+                self.notices.say(now, text);
             }
             return Progress::Running;
         };
