@@ -6,6 +6,8 @@ pub const USE_REPLICATION: &str =
     "use acks=all, three replicas, min.insync.replicas=2 and no unclean leader election";
 pub const USE_QOS_1: &str = "use QoS 1 or 2 for messages that must arrive";
 pub const USE_IDEMPOTENCE: &str = "set enable.idempotence=true (KafkaJS: idempotent), or let the consumers deduplicate by a record id";
+pub const LEAVE_RETRIES_TO_CLIENT: &str = "leave retries to an idempotent producer (enable.idempotence=true, with \
+    retries on); an application that resends a record itself must hold back the later ones until then";
 pub const USE_PERSISTENT_SESSION: &str = "connect with a fixed client id and clean session off; \
     in MQTT 5, with clean start off and a session expiry interval";
 pub const READ_COMMITTED: &str = "set isolation.level=read_committed";
@@ -32,6 +34,8 @@ pub const COMMIT_WHAT_WAS_READ: &str =
     "commit and seek each partition only to the offset after its own last processed record";
 pub const COMMIT_NEXT_OFFSET: &str =
     "commit the offset of the next record to read: that of the processed record plus one";
+pub const STORE_NEXT_OFFSET: &str = "resume at the offset of the last processed record plus one; the \
+    stored position must be that as soon as the record's result is stored";
 pub const COMMIT_THE_REST: &str = "commit the offsets of all partitions after processing, also when the input pauses and at shutdown";
 pub const ACK_AFTER_PROCESSING: &str =
     "turn automatic acknowledgement off, and acknowledge a message only after its result is stored";

@@ -1,6 +1,7 @@
 //! Explains from the requests why a record has no result, or has two.
 
 mod mqtt;
+mod repeated;
 
 use std::time::Duration;
 
@@ -97,39 +98,6 @@ impl<'a> RecordHistory<'a, '_> {
         };
         let commit = commit.map(|commit| self.input.commit_step(commit));
         cause.with_steps(commit.into_iter().chain([self.input.fetch_step(fetch)]))
-    }
-
-    pub fn repeated(&self) -> Cause<'a> {
-        let mut fetches = self.input.fetches_of(self.position);
-        let (Some(last), Some(first)) = (fetches.next_back(), fetches.next()) else {
-            return self
-                .redelivered_message()
-                .unwrap_or_else(|| self.stored_twice());
-        };
-        let steps = [first, last].map(|fetch| self.input.fetch_step(fetch));
-        let name = self.name();
-        let mut commits = self.input.commits();
-        if self.input.is_off_by_one()
-            && let Some(commit) =
-                commits.find(|commit| (commit.partition, commit.offset) == self.position)
-        {
-            let text = format!(
-                "the client committed the offset of {name} itself, so it got that record again"
-            );
-            return Cause::new(&commit.origin, text, advice::COMMIT_NEXT_OFFSET)
-                .with_steps(steps)
-                .with_steps([self.input.commit_step(commit)]);
-        }
-        let text = format!(
-            "{name} was delivered again, because its offset was not yet committed when the consumer \
-             was interrupted; it was processed both times"
-        );
-        Cause::new(&last.origin, text, advice::PROCESS_IDEMPOTENTLY)
-            .with_steps(steps)
-            .with_fault(
-                self.evidence()
-                    .interruption(first.origin.at..=last.origin.at),
-            )
     }
 
     pub fn never_fetched(&self) -> Cause<'a> {
@@ -241,54 +209,6 @@ impl<'a> RecordHistory<'a, '_> {
             format!("the client fetched {name}, but neither stored a result nor committed it");
         let fix = "see the command's output: it drops the record or is stuck; raise --idle if it needs more time";
         Cause::new(&fetch.origin, text, fix)
-    }
-
-    /// The record was delivered at most once.
-    fn stored_twice(&self) -> Cause<'a> {
-        let (evidence, name) = (self.evidence(), self.name());
-        let content = self.content();
-        let mut writes = evidence.traffic.writes.iter().filter(|write| {
-            write.topic == self.input.id
-                && write.records.iter().any(|record| record.content == content)
-        });
-        let copies = self
-            .input
-            .topic
-            .records()
-            .filter(|(_, record)| record.content == content);
-        if let (Some(first), Some(last), 2..) = (writes.next(), writes.next_back(), copies.count())
-        {
-            let kill = evidence
-                .kill_of(&first.origin)
-                .filter(|_| last.origin.incarnation != first.origin.incarnation);
-            let (reason, fix) = match (kill, &first.mode) {
-                (Some(_), _) => (
-                    "the process was killed, and the next one sent it again",
-                    "write the records and the program's progress in one transaction, or let the consumers deduplicate by a record id",
-                ),
-                (None, Mode::Idempotent) => (
-                    "its send timed out although it was stored, and the application sent it again as a new record",
-                    "leave retries to the idempotent producer, with a long delivery timeout, or let the consumers deduplicate by a record id",
-                ),
-                (None, _) => (
-                    "it was sent again",
-                    "let the consumers deduplicate by a record id",
-                ),
-            };
-            return Cause::new(
-                &first.origin,
-                format!("the log has {name} more than once: {reason}"),
-                fix,
-            )
-            .with_steps([first, last].map(|write| evidence.write_step(write)))
-            .with_fault(kill.or(fault_at(&evidence.faults, first.origin.at)));
-        }
-        let fetch = self.input.fetches_of(self.position).next();
-        let origin = fetch.map(|fetch| fetch.origin.clone()).unwrap_or_default();
-        let text = format!(
-            "the brokers did not deliver {name} twice, so the application itself has repeated it"
-        );
-        Cause::new(&origin, text, advice::PROCESS_IDEMPOTENTLY)
     }
 
     fn commit_after(&self, fetch: &Fetch) -> Option<&'a Commit> {

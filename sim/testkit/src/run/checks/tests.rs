@@ -261,6 +261,14 @@ fn only_a_later_batch_of_the_same_connection_reorders() {
 }
 
 #[test]
+fn a_resend_with_a_new_timestamp_is_not_blamed_on_requests_in_flight() {
+    let mut evidence = written(&[("a", None), ("b", Some(0)), ("a", Some(1))], "ba");
+    assert!(evidence.findings()[0].fix.contains("max.in.flight"));
+    evidence.traffic.writes[2].records[0].timestamp = 1;
+    assert_eq!(evidence.findings()[0].fix, advice::LEAVE_RETRIES_TO_CLIENT);
+}
+
+#[test]
 fn overlapping_fetches_are_redeliveries() {
     let mut evidence = written(&[], "abcd");
     evidence.traffic.fetches = [2..4, 0..1, 1..3]

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::advice::{USE_ACKS_ALL, USE_IDEMPOTENCE, USE_QOS_1, USE_REPLICATION};
+use super::advice::{
+    LEAVE_RETRIES_TO_CLIENT, USE_ACKS_ALL, USE_IDEMPOTENCE, USE_QOS_1, USE_REPLICATION,
+};
 use super::identities::{Identities, Identity};
 use super::{Evidence, unacknowledged};
 use crate::run::finding::{Finding, Kind, Step, counted, fault_at};
@@ -205,6 +207,15 @@ impl Producer<'_> {
             .with_steps(fault.map(Step::of_fault))
     }
 
+    /// Most client libraries keep the timestamp in a retry, and a new send has a new one.
+    fn is_identical(&self, retry: &Retry) -> bool {
+        let resent = &self.writes[retry.last].records;
+        self.writes[retry.first]
+            .records
+            .iter()
+            .any(|record| resent.contains(record))
+    }
+
     fn retry_step(&self, retry: &Retry) -> [Step; 1] {
         [Step::new(
             self.writes[retry.last].origin.at,
@@ -303,14 +314,7 @@ impl Producer<'_> {
             _ => (Kind::Duplicated, USE_IDEMPOTENCE),
         };
         let records = counted(repeated.len(), "record");
-        let is_identical = |retry: &&Retry| {
-            let resent = &self.writes[retry.last].records;
-            self.writes[retry.first]
-                .records
-                .iter()
-                .any(|it| resent.contains(it))
-        };
-        let message = if repeated.first().is_some_and(is_identical) {
+        let message = if self.is_identical(repeated[0]) {
             format!("retried {records} that the log already had")
         } else {
             format!(
@@ -355,13 +359,23 @@ impl Producer<'_> {
         let records = counted(overtaken.len(), "record");
         let message =
             format!("retried {records} that the log has behind records that it sent later");
-        let fix = "set enable.idempotence=true, or max.in.flight.requests.per.connection=1";
+        let (cause, fix) = if self.is_identical(overtaken[0]) {
+            (
+                "the client library has retried a batch while later ones were in flight",
+                "set enable.idempotence=true, or max.in.flight.requests.per.connection=1",
+            )
+        } else {
+            (
+                "the failed record was sent again as a new one, with a new timestamp, after later records had gone ahead",
+                LEAVE_RETRIES_TO_CLIENT,
+            )
+        };
         let positions = overtaken.iter().map(|it| it.copies[0]).collect();
-        Some(
-            self.finding(Kind::Reordered, first, message, fix)
-                .with_steps(self.retry_step(overtaken[0]))
-                .with_records(&self.topic.name, positions),
-        )
+        let mut finding = self
+            .finding(Kind::Reordered, first, message, fix)
+            .with_steps(self.retry_step(overtaken[0]));
+        finding.cause = Some(cause.to_owned());
+        Some(finding.with_records(&self.topic.name, positions))
     }
 }
 

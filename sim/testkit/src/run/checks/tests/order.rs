@@ -211,6 +211,19 @@ fn the_records_that_a_check_names_are_explained() {
 }
 
 #[test]
+fn a_consumer_that_resumes_where_it_never_committed_has_its_own_position() {
+    let fix = |steps| {
+        let mut evidence = script(steps);
+        evidence.traffic.fetches[1].offsets.start = 1;
+        check_failed(&evidence, &[], "1", "repeated in/0/1")[0].fix
+    };
+    assert_eq!(
+        ["2!<3", "1!<3"].map(fix),
+        [advice::STORE_NEXT_OFFSET, advice::PROCESS_IDEMPOTENTLY]
+    );
+}
+
+#[test]
 fn a_commit_that_is_one_short_shows_before_the_input_is_finished() {
     let unfinished = |steps| {
         let mut evidence = script(steps);
