@@ -16,6 +16,7 @@ use highwater_protocol_kafka::message::api::APIS;
 use highwater_protocol_mqtt::{Connect, Packet};
 use highwater_record::partition_for_key;
 use highwater_testbed::{KafkaClient, MqttClient, NodeConfig, TestBroker, TestRuntime};
+use highwater_types::ClusterLevel;
 
 use crate::support::share::{ACCEPT, REJECT, RELEASE, ShareConsumer};
 
@@ -30,8 +31,17 @@ fn the_data_directory_and_the_backup_of_every_level_are_read() {
 }
 
 #[test]
+fn the_data_directory_and_the_backup_of_c61bfffa_are_read() {
+    let root = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/golden/c61bfffa/node"
+    );
+    verify::all(&golden::read_tree(root.as_ref()), ClusterLevel::FIRST);
+}
+
+#[test]
 fn the_generator_still_writes_everything() {
-    verify::all(&generate::files(), highwater_types::ClusterLevel::LATEST);
+    verify::all(&generate::files(), ClusterLevel::LATEST);
 }
 
 #[test]

@@ -47,6 +47,36 @@ fn every_record_and_its_effect_are_golden() {
 }
 
 #[test]
+fn the_golden_records_and_snapshots_of_c61bfffa_are_read() {
+    let apply = |state: &mut MetadataState, line: &str| {
+        let (name, hex) = line.trim_end_matches(']').split_once(" [").expect(line);
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect(name);
+        let bytes = Vec::from_iter((0..hex.len()).step_by(2).map(byte));
+        let records = decode_all(&bytes).expect(name);
+        assert_eq!(encode_all(FIRST, &records), bytes, "{name}");
+        for record in &records {
+            state.apply(record).expect(name);
+        }
+    };
+    let mut state = MetadataState::default();
+    let text = include_str!("../../../../tests/golden/c61bfffa/metadata.txt");
+    let lines = Vec::from_iter(text.lines());
+    assert_eq!(lines.len(), 66);
+    for record_and_snapshot in lines.chunks(2) {
+        let mut restored = MetadataState::default();
+        apply(&mut state, record_and_snapshot[0]);
+        apply(&mut restored, record_and_snapshot[1]);
+        // These samples were applied at level 1, where deleting a topic did not release its tier.
+        if record_and_snapshot[0].starts_with("TopicDeleted") {
+            let topics = vec![TopicId([7; 16])];
+            let released = MetadataRecord::TiersReleased { topics };
+            restored.apply(&released).expect("it always fits");
+        }
+        assert_eq!(restored.records(), state.records());
+    }
+}
+
+#[test]
 fn broker_0_is_distinct_from_no_broker() {
     for broker in [None, Some(BrokerId(0))] {
         let state = PartitionState {

@@ -1,8 +1,11 @@
 //! The settings that can be stored at each released level. The accepted values are found by trying
 //! them, so a new key, value or bound passes only if it is gated, and a tighter one never does.
 
-use super::registry::broker_keys;
-use super::{Key, Kind, SettingsLimits, Support, Update, group_keys, topic_keys};
+use highwater_types::ClusterLevel;
+
+use super::registry::{broker_key, broker_keys, group_key, topic_key};
+use super::{Key, Kind, SettingValue, SettingsLimits, Support, Update, group_keys, topic_keys};
+use crate::state::{ConfigChange, MetadataRecord, MetadataState};
 
 #[test]
 fn a_level_keeps_its_stored_keys_and_their_values() {
@@ -23,6 +26,52 @@ fn a_level_keeps_its_stored_keys_and_their_values() {
         });
         lines.collect()
     });
+}
+
+#[test]
+fn the_settings_of_c61bfffa_are_accepted_or_ignored() {
+    let limits = SettingsLimits::default().at_level(ClusterLevel::FIRST);
+    let mut ignored = Vec::new();
+    for line in include_str!("../../../../tests/golden/c61bfffa/settings.txt").lines() {
+        let (scope, rest) = line.split_once(' ').expect(line);
+        let (name, values) = rest.split_once(' ').expect(line);
+        // Every quoted value, and both ends of a range.
+        let values = values.split('"').skip(1).step_by(2);
+        let mut values = values.flat_map(|value| value.split("..="));
+        let key = match scope {
+            "topic" => topic_key(name),
+            "group" => group_key(name),
+            _ => broker_key(name),
+        };
+        if let Ok(key) = key {
+            assert_eq!(key.name, name);
+            values.for_each(|value| drop(key.check(value, limits).expect(line)));
+        } else {
+            assert!(values.all(|value| is_ignored(name, value)), "{line}");
+            ignored.push(name);
+        }
+    }
+    // `memory.limit` has replaced these.
+    assert_eq!(
+        ignored,
+        [
+            "group.coordinator.max.bytes",
+            "group.coordinator.offsets.max.bytes",
+            "producer.state.max.entries",
+            "transaction.coordinator.max.bytes",
+        ]
+    );
+}
+
+/// Whether a stored value of the broker key `name` is applied without an effect.
+fn is_ignored(name: &str, value: &str) -> bool {
+    let changes = vec![ConfigChange {
+        key: name.to_owned(),
+        value: Some(SettingValue::of(name, value.to_owned())),
+    }];
+    let (mut state, broker) = (MetadataState::default(), None);
+    let applied = state.apply(&MetadataRecord::BrokerConfigured { broker, changes });
+    applied.is_ok() && state == MetadataState::default()
 }
 
 fn accepted(key: &Key, limits: SettingsLimits) -> Vec<String> {

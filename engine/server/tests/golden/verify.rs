@@ -5,7 +5,6 @@ use highwater_protocol_kafka::message::messages::*;
 use highwater_protocol_mqtt::{Ack, ReasonCode};
 use highwater_recovery::{RestoreOptions, restore};
 use highwater_runtime::ObjectsConfig;
-use highwater_types::ClusterLevel;
 
 use super::*;
 use crate::groups::committed_when_loaded;
