@@ -1,5 +1,6 @@
 //! The data and the behaviour of each released cluster level (`tests/golden/README.md`).
 
+mod additions;
 mod generate;
 mod verify;
 
@@ -26,7 +27,9 @@ const USER: &str = "alice";
 #[test]
 fn the_data_directory_and_the_backup_of_every_level_are_read() {
     for level in golden::levels() {
-        verify::all(&golden::directory(level, "node", generate::files), level);
+        let files = golden::directory(level, "node", generate::files);
+        verify::all(&files, level);
+        additions::verify(&files);
     }
 }
 
@@ -41,7 +44,9 @@ fn the_data_directory_and_the_backup_of_c61bfffa_are_read() {
 
 #[test]
 fn the_generator_still_writes_everything() {
-    verify::all(&generate::files(), ClusterLevel::LATEST);
+    let files = generate::files();
+    verify::all(&files, ClusterLevel::LATEST);
+    additions::verify(&files);
 }
 
 #[test]

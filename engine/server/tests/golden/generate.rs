@@ -26,11 +26,15 @@ const SETTINGS: &[(&str, &str)] = &[
 /// Returns the data directory as `data/`, and the object store as `objects/`.
 pub(super) fn files() -> Files {
     let machine = TestRuntime::new(1);
-    // These clients are still connected when the process is killed.
+    // The client and the other cluster are still connected when the process is killed.
     let _connected = machine.block_on(Box::pin(async {
+        machine.step_wall_ms(-additions::CLOCK_STEP_MS);
         let (broker, mut client) = start(&machine, SETTINGS).await;
+        machine.step_wall_ms(additions::CLOCK_STEP_MS);
+        pass(&broker, 5).await;
         add_user(&broker).await;
         write_topics(&broker, &mut client).await;
+        let remote = additions::generate(&broker, &mut client).await;
         let connected = use_mqtt(&broker).await;
         join_groups(&broker, &mut client).await;
         use_share_group(&broker).await;
@@ -52,7 +56,7 @@ pub(super) fn files() -> Files {
         // The backup would wait for this transaction.
         begin_transaction(&mut producer, "open", 3).await;
         produce(&mut client, "plain", 20..21).await;
-        connected
+        (connected, remote)
     }));
     let (machine, mut files) = (machine.kill(), Files::new());
     copy_directory(machine.disk(), "", &mut files);
@@ -95,19 +99,7 @@ async fn write_topics(broker: &TestBroker, client: &mut KafkaClient) {
         ("tiered", "remote.storage.enable=true local.retention.ms=1"),
     ];
     for (name, configs) in topics {
-        let topic = NewTopic {
-            configs: pairs(configs).collect(),
-            ..NewTopic::named(name)
-        };
-        broker
-            .metadata()
-            .create_topics(&[topic], false)
-            .await
-            .unwrap()
-            .0
-            .remove(0)
-            .unwrap();
-        pass(broker, 2).await;
+        create_topic(broker, name, configs).await;
         produce(client, name, 0..10).await;
         produce(client, name, 10..20).await;
     }
@@ -115,7 +107,23 @@ async fn write_topics(broker: &TestBroker, client: &mut KafkaClient) {
     pass(broker, 60).await;
 }
 
-async fn produce(client: &mut KafkaClient, topic: &str, offsets: Range<i64>) {
+pub(super) async fn create_topic(broker: &TestBroker, name: &str, configs: &str) {
+    let topic = NewTopic {
+        configs: pairs(configs).collect(),
+        ..NewTopic::named(name)
+    };
+    broker
+        .metadata()
+        .create_topics(&[topic], false)
+        .await
+        .unwrap()
+        .0
+        .remove(0)
+        .unwrap();
+    pass(broker, 2).await;
+}
+
+pub(super) async fn produce(client: &mut KafkaClient, topic: &str, offsets: Range<i64>) {
     let response = client
         .produce(topic, &WireBatch::of(records(offsets.clone())))
         .await;

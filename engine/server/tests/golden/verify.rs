@@ -26,7 +26,8 @@ pub(super) fn all(files: &Files, level: ClusterLevel) {
     backup(files, level);
 }
 
-fn data_directory(files: &Files, level: ClusterLevel) {
+/// Like [`machine_with_store`], with the data directory on its disk.
+pub(super) fn machine_with_data(files: &Files) -> TestRuntime {
     let machine = machine_with_store(files);
     for (path, content) in files
         .iter()
@@ -45,7 +46,11 @@ fn data_directory(files: &Files, level: ClusterLevel) {
             .append(&[content])
             .unwrap();
     }
-    let machine = machine.kill();
+    machine.kill()
+}
+
+fn data_directory(files: &Files, level: ClusterLevel) {
+    let machine = machine_with_data(files);
     machine.block_on(Box::pin(async {
         let (broker, mut client) = start(&machine, SETTINGS).await;
         let report = broker.report();
@@ -72,7 +77,8 @@ fn data_directory(files: &Files, level: ClusterLevel) {
     }));
 }
 
-fn backup(files: &Files, level: ClusterLevel) {
+/// A machine whose data directory was restored from the backup.
+pub(super) fn restored_machine(files: &Files) -> TestRuntime {
     let machine = machine_with_store(files);
     let options = RestoreOptions {
         store: ObjectsConfig {
@@ -92,7 +98,11 @@ fn backup(files: &Files, level: ClusterLevel) {
     machine
         .block_on(restore(&machine, &options, &|_, _| true))
         .unwrap();
-    let machine = machine.kill();
+    machine.kill()
+}
+
+fn backup(files: &Files, level: ClusterLevel) {
+    let machine = restored_machine(files);
     machine.block_on(Box::pin(async {
         let (broker, mut client) = start(&machine, SETTINGS).await;
         metadata_and_records(&broker, &mut client, level, 20).await;
@@ -161,7 +171,7 @@ async fn share_state(broker: &TestBroker) {
     assert_eq!(acquired, [(3, 4, 2), (18, 19, 2)]);
 }
 
-async fn read(client: &mut KafkaClient, topic: &str) -> Vec<WireRecord> {
+pub(super) async fn read(client: &mut KafkaClient, topic: &str) -> Vec<WireRecord> {
     let (mut records, mut next) = (Vec::new(), 0);
     for _ in 0..100 {
         client.send_fetch(topic, next, 200).await;
