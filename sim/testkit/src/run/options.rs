@@ -71,8 +71,8 @@ pub struct Options {
     #[arg(long = "match", value_name = "BY", default_value = "count")]
     pub(super) matching: Matching,
     /// A shell command that runs last, and fails the seed unless it exits with 0. The file
-    /// HIGHWATER_RECORDS has the stored records as JSON lines. If it prints `missing` or `repeated`,
-    /// best with the id of a record, the report explains what happened to that record
+    /// HIGHWATER_RECORDS has the stored records as JSON lines. If it prints `missing`, `repeated` or
+    /// `reordered`, best with the id of an input record, the report explains the cause
     #[arg(long, value_name = "COMMAND")]
     pub(super) check: Option<String>,
     /// These kinds of findings do not fail the run

@@ -48,7 +48,11 @@ impl Seed {
         let (mut findings, reasons) = self.judge(&evidence);
         if problem.is_none() && self.has_connected(&evidence) {
             match self.run_check(&evidence, &findings).await? {
-                Ok(more) => findings.extend(more),
+                Ok(failures) if failures.is_empty() => findings.retain(|finding| {
+                    // The check has decided what the kit could not.
+                    (finding.kind, finding.severity) != (Kind::Unchecked, Severity::Warning)
+                }),
+                Ok(failures) => findings.extend(failures),
                 Err(failure) => problem = Some(failure),
             }
         }

@@ -54,5 +54,9 @@ pub const PASS_GROUP_METADATA: &str =
 pub const REWIND_AFTER_ABORT: &str = "after an abort, seek the consumer back to the committed offsets, and process those records again";
 pub const COVER_ALL_OUTPUT: &str = "let the offsets of a transaction cover all its input; if the \
     result of its commit is unknown, continue from the committed offsets";
+pub const PROCESS_IN_ORDER: &str = "handle the records of one key one after another, and ignore a \
+    record that is older than the stored result";
+pub const PARTITION_BY_KEY: &str =
+    "give the records that must stay in order the same key, and let the key choose the partition";
 pub const PROCESS_IDEMPOTENTLY: &str = "make processing idempotent, for example with a unique key \
     on the record's id, or store the offset in the same database transaction as the result";

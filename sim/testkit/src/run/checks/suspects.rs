@@ -7,9 +7,9 @@ use highwater_types::TopicId;
 use super::cause::{Cause, RecordHistory};
 use super::consumption::Consumption;
 use super::{Evidence, advice};
-use crate::run::finding::{Finding, Kind};
+use crate::run::finding::{Finding, Kind, fault_at};
 use crate::run::stored::Position;
-use crate::traffic::{Mode, Origin};
+use crate::traffic::{Mode, Origin, Write};
 use crate::world::FaultKind;
 
 type Record = (TopicId, Position);
@@ -22,7 +22,7 @@ pub(super) fn of_missing<'a>(evidence: &'a Evidence, known: &[Finding]) -> Optio
     }
     let mut unstored = known
         .iter()
-        .filter(|finding| matches!(finding.kind, Kind::NotStored | Kind::Unchecked));
+        .filter(|finding| matches!(finding.kind, Kind::Lost | Kind::NotStored | Kind::Unchecked));
     let is_consumer = !evidence.traffic.fetches.is_empty()
         || evidence
             .sessions()
@@ -73,6 +73,79 @@ pub(super) fn of_repeated(evidence: &Evidence) -> Option<Cause<'_>> {
     };
     let record = second_copy(evidence).or(refetched).or_else(redelivered)?;
     Some(explain(evidence, record, |history| history.repeated()))
+}
+
+pub(super) fn of_reordered(evidence: &Evidence) -> Cause<'_> {
+    let traffic = &evidence.traffic;
+    let writes = Vec::from_iter(
+        traffic
+            .writes
+            .iter()
+            .filter(|write| traffic.is_from_command(&write.origin)),
+    );
+    let mut partitions = BTreeMap::new();
+    let scattered = writes.iter().find(|write| {
+        let mut keys = write.records.iter().map(|record| (write.topic, record.key));
+        keys.any(|key| *partitions.entry(key).or_insert(write.partition) != write.partition)
+    });
+    if let Some(write) = scattered {
+        let text = "records with the same key, or with none, went to different partitions, between which there is no order";
+        return Cause::new(&write.origin, text, advice::PARTITION_BY_KEY)
+            .with_steps([evidence.write_step(write)]);
+    }
+    if let Some([failed, later, resent]) = overtaken(&writes) {
+        let text = "a failed record was sent again after later records had gone ahead";
+        return Cause::new(&failed.origin, text, advice::LEAVE_RETRIES_TO_CLIENT)
+            .with_steps([failed, later, resent].map(|write| evidence.write_step(write)))
+            .with_fault(fault_at(&evidence.faults, failed.origin.at));
+    }
+    let mut text = "the brokers have kept the order of each partition, so the application has changed it, for \
+        example in concurrent workers".to_owned();
+    if traffic.refetches().next().is_some() {
+        text += "; or an old record that was delivered again has replaced a newer result";
+    }
+    let origin = traffic
+        .fetches
+        .first()
+        .map(|fetch| &fetch.origin)
+        .or(writes.first().map(|write| &write.origin));
+    Cause::new(
+        origin.unwrap_or(&Origin::default()),
+        text,
+        advice::PROCESS_IN_ORDER,
+    )
+}
+
+/// A failed write, a newer one to its partition that was acknowledged, and the resend of the first.
+fn overtaken<'a>(writes: &[&'a Write]) -> Option<[&'a Write; 3]> {
+    // The index of the first write of each content.
+    let mut first_writes = BTreeMap::new();
+    // For each partition, the acknowledged write whose first record is the newest.
+    let mut newest = BTreeMap::<_, (usize, &Write)>::new();
+    for (index, &write) in writes.iter().enumerate() {
+        let record = write.records.first()?;
+        for record in &write.records {
+            first_writes
+                .entry((write.origin.incarnation, record.content))
+                .or_insert(index);
+        }
+        let first = first_writes[&(write.origin.incarnation, record.content)];
+        if write.ack.is_none() || write.is_transactional() {
+            continue;
+        }
+        let (newest, later) = newest
+            .entry((write.topic, write.partition))
+            .or_insert((first, write));
+        // The broker keeps the order of an idempotent producer's own retries.
+        let is_in_sequence =
+            write.mode == Mode::Idempotent && writes[first].records.contains(record);
+        if first < *newest && writes[first].ack.is_none() && !is_in_sequence {
+            return Some([writes[first], later, write]);
+        } else if first > *newest {
+            (*newest, *later) = (first, write);
+        }
+    }
+    None
 }
 
 fn explain<'a>(

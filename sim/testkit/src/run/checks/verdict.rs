@@ -15,6 +15,7 @@ use crate::traffic::Origin;
 enum Complaint {
     Missing,
     Repeated,
+    Reordered,
 }
 
 /// The `id` of a record in the file that `--check` gets.
@@ -34,7 +35,7 @@ pub(in crate::run) fn check_failed(
     let mut complaints = BTreeSet::new();
     for (complaint, record) in output.lines().filter_map(|line| parse(evidence, line)) {
         complaints.insert(complaint);
-        if let Some((topic, position)) = record {
+        if let Some((topic, position)) = record.filter(|_| complaint != Complaint::Reordered) {
             named
                 .entry((complaint, topic))
                 .or_default()
@@ -49,14 +50,14 @@ pub(in crate::run) fn check_failed(
             let history = RecordHistory { input, position };
             match complaint {
                 Complaint::Missing => history.missing(None),
-                Complaint::Repeated => history.repeated(),
+                _ => history.repeated(),
             }
         });
         for (cause, positions) in causes {
             let (name, records) = (input.name(), counted(positions.len(), "record"));
             let message = match complaint {
                 Complaint::Missing => format!("--check found no result for {records} of {name}"),
-                Complaint::Repeated => {
+                _ => {
                     format!("--check found more than one result for {records} of {name}")
                 }
             };
@@ -69,12 +70,14 @@ pub(in crate::run) fn check_failed(
     }
     for complaint in complaints {
         let (cause, results) = match complaint {
-            Complaint::Missing => (suspects::of_missing(evidence, known), "too few"),
-            Complaint::Repeated => (suspects::of_repeated(evidence), "too many"),
+            Complaint::Missing => (suspects::of_missing(evidence, known), "too few results"),
+            Complaint::Repeated => (suspects::of_repeated(evidence), "too many results"),
+            Complaint::Reordered => (
+                Some(suspects::of_reordered(evidence)),
+                "results out of order",
+            ),
         };
-        let message = format!(
-            "--check found {results} results, and named no record; this is the likely cause"
-        );
+        let message = format!("--check found {results}; this is the likely cause");
         findings.extend(cause.map(|cause| cause.into_finding(Kind::CheckFailed, message)));
     }
     if findings.is_empty() {
@@ -90,6 +93,7 @@ fn parse(evidence: &Evidence, line: &str) -> Option<(Complaint, Option<(TopicId,
     let complaint = match words.next()?.trim_end_matches(':') {
         "missing" => Complaint::Missing,
         "repeated" => Complaint::Repeated,
+        "reordered" => Complaint::Reordered,
         _ => return None,
     };
     let record = words.next().and_then(|id| {
@@ -110,8 +114,8 @@ fn unexplained<'a>(evidence: &'a Evidence, known: &[Finding]) -> Cause<'a> {
     if let Some(cause) = suspects::of_repeated(evidence) {
         text += &format!(". If results are repeated: {}", cause.text);
     }
-    let fix = "see the check's output; if it prints a line that begins with `missing` or `repeated`, \
-        and if possible continues with the id of an input record, the report names the cause";
+    let fix = "see the check's output; if it prints a line that begins with `missing`, `repeated` or \
+        `reordered`, and if possible continues with the id of an input record, the report names the cause";
     let last = evidence.traffic.writes.last().map(|write| &write.origin);
     let origin = evidence
         .traffic

@@ -201,7 +201,12 @@ impl Producer<'_> {
     /// A finding that `write` decides.
     fn finding(&self, kind: Kind, write: &Write, message: String, fix: &'static str) -> Finding {
         let fault = fault_at(&self.evidence.faults, write.origin.at);
-        Finding::new(kind, &write.origin, message, fix)
+        let mut finding = Finding::new(kind, &write.origin, message, fix);
+        if kind == Kind::Lost {
+            finding.cause =
+                Some("the client took the records as sent before they were replicated".to_owned());
+        }
+        finding
             .with_fault(fault)
             .with_steps([self.evidence.write_step(write)])
             .with_steps(fault.map(Step::of_fault))

@@ -50,6 +50,12 @@ pub(super) fn check(comparison: &Comparison<'_>) -> Option<Finding> {
     let steps = [write].into_iter().chain(repeat.copied());
     let mut cause = Cause::new(&write.origin, text, fix)
         .with_steps(steps.map(|write| evidence.write_step(write)));
+    let commit = input
+        .commits()
+        .find(|commit| commit.origin.at >= write.origin.at);
+    cause
+        .steps
+        .extend(commit.map(|commit| input.commit_step(commit)));
     let (name, output) = (input.name(), &comparison.output_name);
     let excess = format!(
         "{} more than {name} accounts for",

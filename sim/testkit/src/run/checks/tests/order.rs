@@ -207,7 +207,20 @@ fn the_records_that_a_check_names_are_explained() {
         fixes("1!<3", "repeated: 7 points too many"),
         [advice::PROCESS_IDEMPOTENTLY]
     );
-    assert!(fixes("3!", "wrong")[0].contains("`missing` or `repeated`"));
+    assert!(fixes("3!", "wrong")[0].contains("`missing`, `repeated`"));
+}
+
+#[test]
+fn a_wrong_order_is_blamed_on_a_resend_only_if_it_was_overtaken() {
+    let fix = |steps| {
+        let mut evidence = script(steps);
+        for (write, timestamp) in evidence.traffic.writes.iter_mut().zip(0..) {
+            write.records[0].timestamp = timestamp;
+        }
+        check_failed(&evidence, &[], "1", "reordered")[0].fix
+    };
+    assert_eq!(fix("abBaA"), advice::LEAVE_RETRIES_TO_CLIENT);
+    assert_eq!(fix("aaAbB"), advice::PROCESS_IN_ORDER);
 }
 
 #[test]
