@@ -145,7 +145,7 @@ impl Evidence {
                 return Vec::new();
             }
             (true, true) => (
-                "it ended before the kit could kill it",
+                "it sent no request at which the kit could kill it",
                 "write more input with --setup, or accept this with --allow unchecked",
             ),
             (true, false) => (

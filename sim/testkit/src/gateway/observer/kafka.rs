@@ -153,6 +153,10 @@ impl KafkaObserver {
     }
 
     fn rejected(&mut self, connection: &Connection<'_>, pending: Pending, error: ResponseError) {
+        // The client has to abort, and may send further writes before it does.
+        if pending.key == ApiKey::TxnOffsetCommit && !error.is_retriable() {
+            connection.world.chaos.usage().abandoned.on_abort();
+        }
         if pending.has_new_offsets {
             // The retry is progress.
             self.committed.clear();

@@ -8,6 +8,8 @@ pub const USE_QOS_1: &str = "use QoS 1 or 2 for messages that must arrive";
 pub const USE_IDEMPOTENCE: &str = "set enable.idempotence=true (KafkaJS: idempotent), or let the consumers deduplicate by a record id";
 pub const LEAVE_RETRIES_TO_CLIENT: &str = "leave retries to an idempotent producer (enable.idempotence=true, with \
     retries on); an application that resends a record itself must hold back the later ones until then";
+pub const DO_NOT_RESEND: &str = "do not send a record again after it has timed out: raise the delivery \
+    timeout (librdkafka: message.timeout.ms), so that the producer's own retries keep the order";
 pub const USE_PERSISTENT_SESSION: &str = "connect with a fixed client id and clean session off; \
     in MQTT 5, with clean start off and a session expiry interval";
 pub const READ_COMMITTED: &str = "set isolation.level=read_committed";
@@ -58,5 +60,5 @@ pub const PROCESS_IN_ORDER: &str = "handle the records of one key one after anot
     record that is older than the stored result";
 pub const PARTITION_BY_KEY: &str =
     "give the records that must stay in order the same key, and let the key choose the partition";
-pub const PROCESS_IDEMPOTENTLY: &str = "make processing idempotent, for example with a unique key \
-    on the record's id, or store the offset in the same database transaction as the result";
+pub const PROCESS_IDEMPOTENTLY: &str = "make every effect of a record idempotent, including counters and \
+    totals: apply them only if the record's id is new, or store the offset in the same database transaction";

@@ -152,8 +152,13 @@ impl<'a> RecordHistory<'a, '_> {
         let (evidence, name) = (self.evidence(), self.name());
         let origin = &commit.origin;
         let held = fetch.origin.at..=origin.at;
-        let mut ends = evidence.traffic.transaction_ends.iter();
-        if let Some(abort) = ends.find(|end| !end.is_commit && held.contains(&end.origin.at)) {
+        // A transactional commit is atomic with its output, so no kill comes between them.
+        let ends = &evidence.traffic.transaction_ends;
+        let own = ends
+            .iter()
+            .find(|end| commit.is_transactional && end.origin.at > origin.at);
+        let earlier = ends.iter().filter(|end| held.contains(&end.origin.at));
+        if let Some(abort) = own.into_iter().chain(earlier).find(|end| !end.is_commit) {
             let text =
                 format!("after an abort, the client went on behind {name}, which it had polled");
             return Cause::new(origin, text, advice::REWIND_AFTER_ABORT)
@@ -166,7 +171,9 @@ impl<'a> RecordHistory<'a, '_> {
                     && later.offset > commit.offset
             })
         };
-        let kill = evidence.kill_of(origin);
+        let kill = evidence
+            .kill_of(origin)
+            .filter(|_| !commit.is_transactional);
         if let Some(kill) = kill.filter(|kill| is_last(commit) || is_just_before(origin, kill)) {
             let text = format!(
                 "the client committed {name} before its result was stored, and was killed; the next \
@@ -242,10 +249,16 @@ impl<'a> RecordHistory<'a, '_> {
 /// Why the log does not have an output that the consumer of `input` has sent with `write`.
 pub(super) fn failed_output<'a>(input: &Consumption<'a>, write: &'a Write) -> Cause<'a> {
     let evidence = input.evidence;
+    let mut fault = fault_at(&evidence.faults, write.origin.at);
+    // A kill is a coincidence if another fault has failed the write, and the client has gone on.
+    let has_gone_on = fault.is_some_and(|fault| !fault.kind.is_kill())
+        && evidence.traffic.writes.iter().any(|later| {
+            later.origin.at > write.origin.at
+                && later.origin.incarnation == write.origin.incarnation
+        });
     let kill = evidence
         .kill_of(&write.origin)
-        .filter(|kill| is_just_before(&write.origin, kill));
-    let mut fault = fault_at(&evidence.faults, write.origin.at);
+        .filter(|kill| !has_gone_on && is_just_before(&write.origin, kill));
     let mut steps = vec![evidence.write_step(write)];
     let (text, fix) = match write.mode {
         Mode::Transactional { .. } => {

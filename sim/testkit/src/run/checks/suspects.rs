@@ -95,9 +95,25 @@ pub(super) fn of_reordered(evidence: &Evidence) -> Cause<'_> {
     }
     if let Some([failed, later, resent]) = overtaken(&writes) {
         let text = "a failed record was sent again after later records had gone ahead";
-        return Cause::new(&failed.origin, text, advice::LEAVE_RETRIES_TO_CLIENT)
+        return Cause::new(&failed.origin, text, advice_on_resend(failed))
             .with_steps([failed, later, resent].map(|write| evidence.write_step(write)))
             .with_fault(fault_at(&evidence.faults, failed.origin.at));
+    }
+    // A record that times out in the client's queue was never sent, so only its resend is seen.
+    let is_outage = |write: &&&Write| {
+        fault_at(&evidence.faults, write.origin.at)
+            .is_some_and(|fault| matches!(fault.kind, FaultKind::Unavailable | FaultKind::Stall))
+    };
+    if let Some(write) = writes
+        .iter()
+        .find(is_outage)
+        .filter(|_| traffic.fetches.is_empty())
+    {
+        let text = "the brokers have kept the order in which they got the records; during the outage, records \
+            may have timed out in the client and been sent again behind later ones";
+        return Cause::new(&write.origin, text, advice_on_resend(write))
+            .with_steps([evidence.write_step(write)])
+            .with_fault(fault_at(&evidence.faults, write.origin.at));
     }
     let mut text = "the brokers have kept the order of each partition, so the application has changed it, for \
         example in concurrent workers".to_owned();
@@ -114,6 +130,13 @@ pub(super) fn of_reordered(evidence: &Evidence) -> Cause<'_> {
         text,
         advice::PROCESS_IN_ORDER,
     )
+}
+
+fn advice_on_resend(write: &Write) -> &'static str {
+    match write.mode {
+        Mode::Idempotent => advice::DO_NOT_RESEND,
+        _ => advice::LEAVE_RETRIES_TO_CLIENT,
+    }
 }
 
 /// A failed write, a newer one to its partition that was acknowledged, and the resend of the first.

@@ -81,9 +81,12 @@ pub(super) fn committed_early(comparison: &Comparison<'_>) -> Option<Finding> {
         2 * early.iter().filter(|record| record.is_overtaken).count() > early.len();
     let is_unsent = |record: &&Early<'_>| record.output.write.origin.at > record.commit.origin.at;
     let is_before_processing = early.iter().all(|record| is_unsent(&record));
-    let example = early.iter().find(|record| match is_out_of_order {
-        true => record.is_overtaken,
-        false => is_unsent(record) == is_before_processing,
+    let example = early.iter().find(|record| {
+        if is_out_of_order {
+            record.is_overtaken
+        } else {
+            is_unsent(record) == is_before_processing
+        }
     })?;
     let name = input.record_name(example.position);
     let (text, fix) = if is_out_of_order {

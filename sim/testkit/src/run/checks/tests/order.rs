@@ -153,6 +153,28 @@ fn the_cause_of_a_skipped_record_follows_from_its_requests() {
 }
 
 #[test]
+fn a_kill_is_not_blamed_for_what_the_client_had_already_dropped() {
+    let mut evidence = script("aAbcC3!");
+    evidence.faults[0].start = origin(4).at;
+    let fix = |evidence: &Evidence| errors(evidence, Guarantee::AtLeastOnce)[0].1;
+    assert_eq!(fix(&evidence), advice::COMMIT_AFTER_ACK);
+    evidence
+        .faults
+        .insert(0, fault(FaultKind::Unavailable, origin(3).at));
+    assert_eq!(fix(&evidence), advice::HANDLE_SEND_ERRORS);
+
+    let mut evidence = script("aAbB3!");
+    evidence.traffic.commits[0].is_transactional = true;
+    let abort = TransactionEnd {
+        origin: origin(6),
+        producer: 1,
+        is_commit: false,
+    };
+    evidence.traffic.transaction_ends.push(abort);
+    assert_eq!(fix(&evidence), advice::REWIND_AFTER_ABORT);
+}
+
+#[test]
 fn advice_on_a_surplus_is_never_what_the_requests_show() {
     let mut evidence = script("aA!<aAbBcC3");
     let fix = |evidence: &Evidence| errors(evidence, Guarantee::ExactlyOnce).pop().unwrap().1;
@@ -219,7 +241,7 @@ fn a_wrong_order_is_blamed_on_a_resend_only_if_it_was_overtaken() {
         }
         check_failed(&evidence, &[], "1", "reordered")[0].fix
     };
-    assert_eq!(fix("abBaA"), advice::LEAVE_RETRIES_TO_CLIENT);
+    assert_eq!(fix("abBaA"), advice::DO_NOT_RESEND);
     assert_eq!(fix("aaAbB"), advice::PROCESS_IN_ORDER);
 }
 
