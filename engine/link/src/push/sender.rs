@@ -173,7 +173,8 @@ impl Sender {
         // One share is left over, for a partition that gets records later.
         let share = self.budget(window) / (self.holder_count + 1);
         let topic = key.topic;
-        let partition_count = self.targets.get(&topic).map_or(0, Target::partition_count);
+        let target = self.targets.get(&topic);
+        let partition_count = target.map_or(0, Target::partition_count);
         let source = self
             .sources
             .get_mut(&key)
@@ -187,6 +188,10 @@ impl Sender {
             None => false,
         };
         if is_waiting || source.reading != Reading::Idle || source.held_len > share {
+            return None;
+        }
+        if target.is_some_and(|target| source.needs_newer_metadata(target, now)) {
+            self.request_metadata(now);
             return None;
         }
         if partition_count > 0 {

@@ -6,6 +6,10 @@ use std::time::Duration;
 use highwater_types::{Offset, ProducerBatches, PushProgress, plant};
 
 use super::chunk::{Chunk, SourceId};
+use super::target::Target;
+
+/// How long a broker of the other cluster is assumed to need until it knows of added partitions.
+const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
 
 /// One local partition that this broker pushes.
 ///
@@ -30,6 +34,8 @@ pub(super) struct Source {
     pub(super) inherited: BTreeMap<u32, ProducerBatches>,
     /// The remote partition count to which `ranges`, `inherited` and `stop` refer.
     partition_count: u32,
+    /// Since when the remote topic has seemed to have fewer partitions than that.
+    fewer_partitions_since: Option<Duration>,
     pub(super) stop: Option<Stop>,
     pub(super) missed_count: u64,
     pub(super) skipped_count: u64,
@@ -132,6 +138,7 @@ impl Source {
             ranges: ranges.collect(),
             inherited: progress.unacknowledged.clone(),
             partition_count: progress.remote_partition_count,
+            fewer_partitions_since: None,
             stop: None,
             missed_count: progress.missed_count,
             skipped_count: progress.skipped_count,
@@ -169,6 +176,17 @@ impl Source {
         self.move_cursor(start);
         self.advance();
         true
+    }
+
+    /// Whether `target` must be looked up again before the next read, because it lacks partitions to
+    /// which an earlier leader has sent records. If it still lacks them later, it was created again.
+    pub(super) fn needs_newer_metadata(&mut self, target: &Target, now: Duration) -> bool {
+        let has_sent = !self.ranges.is_empty() || !self.inherited.is_empty();
+        if !has_sent || !(1..self.partition_count).contains(&target.partition_count()) {
+            self.fewer_partitions_since = None;
+            return false;
+        }
+        target.updated_at < *self.fewer_partitions_since.get_or_insert(now) + METADATA_LAG_MAX
     }
 
     /// Plans a read below `end` for a remote topic with `partition_count` partitions.

@@ -18,6 +18,8 @@ pub(super) struct Target {
     id: Uuid,
     /// By partition, as of the last successful lookup.
     leaders: Vec<i32>,
+    /// When that lookup has completed.
+    pub(super) updated_at: Duration,
     /// Why the last lookup has failed.
     pub(super) problem: Option<LinkProblem>,
     /// Whether records wait for the next successful lookup.
@@ -33,6 +35,7 @@ impl Default for Target {
         Self {
             id: Uuid::nil(),
             leaders: Vec::new(),
+            updated_at: Duration::ZERO,
             problem: None,
             is_wanted: false,
             retry_at: Duration::ZERO,
@@ -68,11 +71,12 @@ impl Target {
     }
 
     /// Records a successful lookup. A broker with old metadata may not know all partitions.
-    pub(super) fn update(&mut self, id: Uuid, mut leaders: Vec<i32>) {
+    pub(super) fn update(&mut self, id: Uuid, mut leaders: Vec<i32>, now: Duration) {
         leaders.extend(self.leaders.iter().skip(leaders.len()));
         *self = Self {
             id,
             leaders,
+            updated_at: now,
             batch_len_max: self.batch_len_max,
             ..Self::default()
         };

@@ -55,7 +55,7 @@ impl Sender {
         let target = self.targets.entry(topic).or_default();
         let before = Vec::from_iter(pairs.iter().map(|pair| target.leader(pair.remote)));
         let was_unknown = target.partition_count() == 0;
-        target.update(id, leaders);
+        target.update(id, leaders, now);
         for (pair, before) in pairs.into_iter().zip(before) {
             if self.leader(pair) != before {
                 self.update(pair, now, |destination, _| destination.retry_at = now);

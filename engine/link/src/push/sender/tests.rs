@@ -4,9 +4,10 @@ mod model;
 
 use std::time::Duration;
 
-use highwater_types::Offset;
+use highwater_types::{Offset, TopicId};
+use uuid::Uuid;
 
-use self::model::{Faults, Model, PARTITION_COUNT, RECORD_COUNT, key};
+use self::model::{BROKER, Faults, Model, PARTITION_COUNT, RECORD_COUNT, key};
 use crate::push::source::SkipError;
 
 const SEEDS: std::ops::Range<u64> = 0..60;
@@ -87,6 +88,39 @@ fn batches_are_not_resent_with_the_producer_of_another_cluster() {
         model.run_to_end();
         let marks = &model.sender.marks;
         assert_eq!(marks.contains(&"link.push-batch-inherited"), is_resent);
+    }
+}
+
+/// Sends to four remote partitions, and then continues on a broker that knows of only two.
+fn continued_with_two_partitions(seed: u64) -> Model {
+    let mut model = Model::new(seed, Faults::default());
+    model.remote_count = 4;
+    model.run_until(|model| model.in_flight_max > 1);
+    model.run(10);
+    model.restart();
+    let (sender, topic) = (&mut model.sender, TopicId::NONE);
+    sender.want_topic(topic, model.now);
+    sender.begin_metadata();
+    sender.set_topic(topic, Uuid::nil(), vec![BROKER; 2], model.now);
+    model
+}
+
+#[test]
+fn a_leader_with_metadata_from_before_partitions_were_added_repeats_no_record() {
+    for seed in SEEDS {
+        let mut model = continued_with_two_partitions(seed);
+        model.run_to_end();
+        model.assert_complete_and_ordered();
+        assert_eq!(model.repeat_count(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_topic_that_keeps_fewer_partitions_was_created_again_and_gets_the_remaining_records() {
+    for seed in SEEDS {
+        let mut model = continued_with_two_partitions(seed);
+        model.remote_count = 2;
+        model.run_to_end();
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) const PARTITION_COUNT: usize = 3;
 /// In each local partition.
 pub(super) const RECORD_COUNT: u64 = 120;
 const KEY_COUNT: u64 = 7;
-const BROKER: i32 = 1;
+pub(super) const BROKER: i32 = 1;
 const WINDOW: Window = Window {
     bytes_max: 1 << 20,
     bytes_useful: 1 << 20,
@@ -49,14 +49,14 @@ pub(super) struct Model {
     faults: Faults,
     /// Whether records may have been appended out of order before they were repeated in order.
     allows_repeats: bool,
-    now: Duration,
+    pub(super) now: Duration,
     pub(super) sender: Sender,
     stored: [PushProgress; PARTITION_COUNT],
     reads: VecDeque<ReadPlan>,
     requests: VecDeque<(PartitionPair, Attempt)>,
     late_requests: Vec<(PartitionPair, Attempt)>,
     responses: Vec<(PartitionPair, u64, Outcome)>,
-    remote_count: usize,
+    pub(super) remote_count: usize,
     /// By remote partition and producer: the first sequence number and size of its last five batches.
     producers: BTreeMap<(u32, ProducerId), VecDeque<(i32, usize)>>,
     /// Of all remote partitions, in the order of their appends.
