@@ -40,7 +40,13 @@ pub(super) struct Leader {
 pub(super) type Progress = Vec<(TopicIdPartition, LeaderEpoch, LinkProgress)>;
 
 impl Leader {
+    /// Whether the replica still leads in `epoch`, even if it is offline.
     pub(super) fn is_leading(&self) -> bool {
+        self.replica.is_leader() && self.replica.epoch() == self.epoch
+    }
+
+    /// Whether it also serves reads.
+    pub(super) fn is_readable(&self) -> bool {
         let reader = self.replica.leader_reader(Some(self.epoch));
         reader.check_epoch().is_ok()
     }
@@ -107,7 +113,7 @@ impl Leaders {
     pub(super) fn readable_end(&mut self, key: TopicIdPartition, sender: &mut Sender) -> Offset {
         let leader = &self.partitions[&key];
         let offsets = leader.replica.offsets();
-        if !leader.is_leading() {
+        if !leader.is_readable() {
             return Offset::ZERO;
         }
         let source = sender.source_mut(key);
@@ -200,7 +206,7 @@ impl Leaders {
                 (None, None) => (offsets.start..offsets.last_stable)
                     .contains(&source.cursor)
                     .then_some(WAITS_FOR_ROUTING)
-                    .filter(|_| readable_end <= source.cursor && leader.is_leading())
+                    .filter(|_| readable_end <= source.cursor && leader.is_readable())
                     .map(LinkProblem::passing),
             };
             statuses.push(PartitionLinkStatus {

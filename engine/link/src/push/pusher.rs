@@ -274,8 +274,8 @@ impl Pusher {
         now: Duration,
     ) {
         // After a leader change, the records may be from another log.
-        let is_leading = self.leaders.get(key).is_some_and(|led| led.is_leading());
-        let result = result.filter(|_| is_leading);
+        let is_readable = self.leaders.get(key).is_some_and(Leader::is_readable);
+        let result = result.filter(|_| is_readable);
         let looped_count = result.as_ref().map_or(0, |result| result.looped_count);
         let timestamp = result.as_ref().and_then(|result| result.first_timestamp);
         if self.sender.finish_read(key, plan, result, now) {
