@@ -20,7 +20,10 @@ pub(crate) struct AgeLimit {
     pub(crate) retention_ms: u64,
     /// `segment.ms`, which bounds the time between the records of a chunk.
     pub(crate) segment_ms: u64,
+    /// The time that a majority of the brokers' clocks has reached; at most `own_ms`.
     pub(crate) now_ms: i64,
+    /// This broker's clock, whose steps are in `clocks`.
+    pub(crate) own_ms: i64,
     pub(crate) source: TimestampSource,
     pub(crate) clocks: Arc<ClockHistory>,
 }
@@ -70,9 +73,14 @@ impl AgeLimit {
     }
 
     /// Whether more than `age_ms` has passed since a broker made `timestamp`.
+    ///
+    /// An earlier time can give a higher age: `now_ms` may come from a clock that is behind, and then
+    /// seem to be long after another broker's step back. So the majority only delays what `own_ms` allows.
     fn exceeds(&self, timestamp: i64, age_ms: u64) -> bool {
-        u64::try_from(self.clocks.age_ms(timestamp, self.now_ms))
-            .is_ok_and(|actual_ms| actual_ms > age_ms)
+        [self.now_ms, self.own_ms].into_iter().all(|now_ms| {
+            u64::try_from(self.clocks.age_ms(timestamp, now_ms))
+                .is_ok_and(|actual_ms| actual_ms > age_ms)
+        })
     }
 }
 
@@ -101,6 +109,7 @@ mod tests {
             retention_ms: 7 * DAY as u64,
             segment_ms: 7 * DAY as u64,
             now_ms: now * DAY,
+            own_ms: now * DAY,
             source,
             clocks: Arc::new(clocks),
         }
@@ -136,6 +145,19 @@ mod tests {
         }
         let chunk = |now| limit(Brokers, &glitch, now).is_chunk_expired(1_200 * DAY);
         assert_eq!([114, 115].map(chunk), [false, true]);
+    }
+
+    #[test]
+    fn clocks_that_are_behind_by_different_amounts_expire_nothing() {
+        for source in [Producers, Brokers] {
+            // Another broker has followed its clock back to day 50, and a third clock shows day 80.
+            let limit = AgeLimit {
+                own_ms: 101 * DAY,
+                ..limit(source, &[(100, 50)], 80)
+            };
+            assert!(!is_expired(&limit, 99, 99));
+            assert!(!limit.is_chunk_expired(99 * DAY));
+        }
     }
 
     #[test]

@@ -71,6 +71,7 @@ pub(crate) fn snapshot(
             segment_ms: settings.segment_ms,
             // In this order: the history has every step that the clock has taken.
             now_ms: ctx.peer_clocks.deletion_time_ms(),
+            own_ms: ctx.runtime.wall_ms(),
             clocks: Arc::clone(ctx.metadata.state().clock_history()),
             source: timestamp_source(ctx, key, settings),
         }),
