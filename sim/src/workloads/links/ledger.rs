@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,6 +46,8 @@ pub(super) struct Ledger {
 pub(super) struct CommittedLog {
     pub topic: String,
     pub entries: BTreeMap<i64, Entry>,
+    /// The offsets that were deleted within that time, so that `entries` lacks their records.
+    pub unobserved: Vec<Range<i64>>,
     /// The highest log start offset of any replica.
     pub start: i64,
     /// The highest high watermark.
@@ -203,6 +206,7 @@ impl CommittedLog {
             for offset in std::mem::take(&mut self.open).into_values().flatten() {
                 self.entries.remove(&offset);
             }
+            self.unobserved.push(self.end..first);
             self.end = first;
         }
         let known = self.cursors.remove(&node.number());

@@ -336,8 +336,10 @@ impl<'a> Mirrored<'a> {
             } else if offset < source.start && !mirror.entries.contains_key(&offset) {
                 self.pair.mark("workload.link-pull-missed");
                 deleted += 1;
-                // Earlier deletions may have preceded the link's first fetch.
-                missed_min += u64::from(offset > first_copy);
+                // Earlier deletions may have preceded the link's first fetch, and the mirror's own
+                // retention may have deleted a copy at once.
+                let may_be_copied = mirror.unobserved.iter().any(|gap| gap.contains(&offset));
+                missed_min += u64::from(offset > first_copy && !may_be_copied);
             } else {
                 return Err(Failure::safety(COMPLETE, format!("{name} lacks {record}")));
             }
