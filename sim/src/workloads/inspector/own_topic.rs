@@ -21,6 +21,7 @@ use kafka_protocol::messages::{
 use super::{Inspected, Inspector, NAME};
 use crate::client::admin::{TOPIC, TOPIC_ALREADY_EXISTS, create};
 use crate::client::wire::{only, text, topic};
+use crate::cluster::Status;
 use crate::cluster::process::setting;
 use crate::exec;
 use crate::history::RECOVERY_TIME;
@@ -55,9 +56,13 @@ impl Inspector {
         self.run.cluster.latest_metadata()?.topic(NAME).cloned()
     }
 
-    /// Whether `broker` has stopped since its response, so that the change may be only on its disk.
-    pub(super) fn is_down(&self, broker: u8) -> bool {
-        self.run.cluster.node(broker).broker().is_none()
+    /// Whether the simulator may not see a change that `broker` has confirmed. That broker has stopped
+    /// since, or it has forwarded the request to a controller that is still starting.
+    pub(super) fn may_be_unobserved(&self, broker: u8) -> bool {
+        let cluster = &self.run.cluster;
+        let mut nodes = cluster.nodes().iter();
+        cluster.node(broker).broker().is_none()
+            || nodes.any(|node| node.status() == Status::Starting)
     }
 
     /// Returns the topic, and tries to create it if it does not exist.
@@ -102,7 +107,7 @@ impl Inspector {
         let is_added = self.has_code("CreatePartitions", code, expected) && !validate_only;
         let actual = self.current_topic().map_or(0, |one| one.partitions.len());
         let allowed = count - usize::from(!is_added)..=self.topic.requested_partitions.max(1);
-        self.expect(self.is_down(broker) || allowed.contains(&actual), || {
+        self.expect(self.may_be_unobserved(broker) || allowed.contains(&actual), || {
             format!(
                 "topic {NAME} has {actual} partitions after CreatePartitions with count {count} \
                  and validate_only={validate_only} returned error {code}"
@@ -137,7 +142,7 @@ impl Inspector {
                 .and_then(|one| one.configs.get(SETTING).cloned());
             let actual = actual.unwrap_or_default();
             self.expect(
-                self.is_down(broker) || self.topic.pending_values.contains(&actual),
+                self.may_be_unobserved(broker) || self.topic.pending_values.contains(&actual),
                 || format!("{SETTING} of topic {NAME} is \"{actual}\" after it was set to {value}"),
             );
             self.topic.pending_values.remove(&value);
