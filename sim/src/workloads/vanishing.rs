@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use highwater_metadata::settings::SettingsLimits;
 use highwater_sim_runtime::stream;
+use highwater_testbed::ClientError;
 use rand_chacha::rand_core::RngCore;
 
 use self::leftover::Leftover;
@@ -170,7 +171,9 @@ impl ExpiryCheck<'_> {
             let exists = leftover.exists(observer).await;
             let has_faults = is_fault_phase && self.last_fault().is_some();
             let current = leaderships(run);
-            if std::mem::replace(&mut known, current) != current || has_faults {
+            // A lifetime begins again when the coordinator has loaded its partition.
+            let is_loading = matches!(exists, Err(ClientError::NoLeader));
+            if std::mem::replace(&mut known, current) != current || has_faults || is_loading {
                 stable_since = exec::now();
             }
             let (age, stable) = (exec::now() - self.began, sent.saturating_sub(stable_since));
