@@ -10,6 +10,7 @@ use std::time::Duration;
 use highwater_runtime::Lock;
 use highwater_sim_runtime::VirtualClock;
 use madsim::runtime::{Handle, NodeHandle};
+use madsim::task::{AbortHandle, NodeId};
 use madsim::time::TimeHandle;
 
 /// The first cluster seed. Lower seeds generate single-node runs.
@@ -33,14 +34,28 @@ pub fn run<F: Future>(seed: u64, limit: Duration, world: F) -> F::Output {
     let _ends = ClockGuard;
     runtime.block_on(async {
         CLOCK.set(Some(TimeHandle::current()));
-        observed(Box::pin(world)).await
+        CLIENT_TASKS.set(Some((madsim::plugin::node(), Vec::new())));
+        let output = observed(Box::pin(world)).await;
+        drop_client_tasks().await;
+        output
     })
+}
+
+/// A waiting task and the timer or socket that has its waker refer to each other. Without this, they
+/// would keep the whole run in memory until the process exits.
+async fn drop_client_tasks() {
+    let (_, tasks) = CLIENT_TASKS.take().expect("it was set at the start");
+    tasks.iter().for_each(AbortHandle::abort);
+    sleep(Duration::ZERO).await;
 }
 
 thread_local! {
     /// The clock of the simulation on this thread, cached because looking it up in madsim is
     /// slower.
     static CLOCK: RefCell<Option<TimeHandle>> = const { RefCell::new(None) };
+
+    /// The machine of the main task, which cannot be killed, and the tasks that were spawned on it.
+    static CLIENT_TASKS: RefCell<Option<(NodeId, Vec<AbortHandle>)>> = const { RefCell::new(None) };
 
     /// See [`after_each_step`].
     static OBSERVERS: RefCell<Vec<Box<dyn Fn()>>> = const { RefCell::new(Vec::new()) };
@@ -80,7 +95,7 @@ struct ClockGuard;
 
 impl Drop for ClockGuard {
     fn drop(&mut self) {
-        drop(CLOCK.take());
+        drop((CLOCK.take(), CLIENT_TASKS.take()));
     }
 }
 
@@ -179,11 +194,21 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) {
 
 /// Not generic, so that madsim's task code is compiled once and not for each type of task.
 pub fn spawn_boxed(task: Pin<Box<dyn Future<Output = ()>>>) {
-    if OBSERVERS.with_borrow(|observers| !observers.is_empty()) {
-        drop(madsim::task::spawn_local(observed(task)));
+    let spawned = if OBSERVERS.with_borrow(|observers| !observers.is_empty()) {
+        madsim::task::spawn_local(observed(task))
     } else {
-        drop(madsim::task::spawn_local(task));
-    }
+        madsim::task::spawn_local(task)
+    };
+    CLIENT_TASKS.with_borrow_mut(|clients| {
+        if let Some((node, tasks)) = clients
+            && *node == madsim::plugin::node()
+        {
+            if tasks.len() == tasks.capacity() {
+                tasks.retain(|task| !task.is_finished());
+            }
+            tasks.push(spawned.abort_handle());
+        }
+    });
 }
 
 /// The virtual clock for simulated devices.
