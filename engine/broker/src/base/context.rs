@@ -1,5 +1,6 @@
 //! The handles and snapshots that every service of a broker uses.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use highwater_protocol_peer::{Handlers, Join, PeerRejection, Pending, Request, R
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{Kv, LimitMonitor, Lock, Runtime};
 use highwater_types::{
-    BrokerId, ClusterLevel, Endpoint, MemoryKind, TopicIdPartition, UnsupportedLevel,
+    BrokerId, ClusterLevel, Endpoint, MemoryKind, TopicId, TopicIdPartition, UnsupportedLevel,
 };
 
 use crate::base::catalog::Catalog;
@@ -71,8 +72,8 @@ pub(crate) struct BrokerContext {
     pub(crate) request_memory: RequestMemory,
     pub(crate) response_memory: ResponseMemory,
     pub(crate) group_writes: Lock<GroupWrites>,
-    /// One scan of a compacted partition runs at a time.
-    pub(crate) key_scans: Semaphore,
+    /// By internal topic: one scan of its partitions runs at a time.
+    pub(crate) key_scans: Lock<BTreeMap<TopicId, Arc<Semaphore>>>,
     pub(crate) ownerless_retained: OwnerlessRetained,
     pub(crate) limit_monitor: LimitMonitor,
     stopping: AtomicBool,
@@ -124,7 +125,7 @@ impl BrokerContext {
             settings: Lock::new(Arc::new(settings)),
             producer_usage: ProducerUsage::new(&limit_monitor),
             group_writes: Lock::new(GroupWrites::new()),
-            key_scans: Semaphore::new(1),
+            key_scans: Lock::default(),
             ownerless_retained: OwnerlessRetained::default(),
             peer_clocks: PeerClocks::new(&runtime, &metadata),
             disk_space: DiskSpace::new(&runtime),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use highwater_partition::Partition;
 use highwater_record::{BatchKind, CrcSeed, StoredBatch, TransactionOutcome};
-use highwater_runtime::task::yield_now;
+use highwater_runtime::task::{Semaphore, yield_now};
 use highwater_types::{Knob, Offset, Position, ProducerId};
 use siphasher::sip128::SipHasher13;
 
@@ -40,10 +40,15 @@ impl LiveOffsets {
     /// Scans `leader` up to its high watermark. A failed read ends the scan early, and the replay
     /// meets the same error. The caller has paused the log cleaner.
     ///
-    /// A broker runs one scan at a time, because each needs about 40 bytes for each key of the
-    /// partition's largest state. A scan never waits for another broker.
+    /// A broker scans one partition of a topic at a time, because each scan needs about 40 bytes for
+    /// each key of the partition's largest state. It waits neither for another topic, so that many
+    /// committed offsets do not delay MQTT clients after a leader change, nor for another broker.
     pub async fn scan(broker: &Broker, leader: &Arc<Partition>) -> Self {
-        let _turn = broker.ctx.key_scans.acquire().await;
+        let turns = (broker.ctx.key_scans.lock())
+            .entry(leader.key().topic)
+            .or_insert_with(|| Arc::new(Semaphore::new(1)))
+            .clone();
+        let _turn = turns.acquire().await;
         let (runtime, offsets) = (broker.runtime(), leader.offsets());
         let mut scan = Scan::new((runtime.draw("replay.hash"), runtime.draw("replay.hash")));
         let seed = CrcSeed::new(leader.key().topic, leader.key().partition);
