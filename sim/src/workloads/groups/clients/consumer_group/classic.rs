@@ -104,7 +104,11 @@ impl Process<'_> {
         }
         let reported: BTreeSet<PartitionId> = self.member.owned.keys().copied().collect();
         let joined = self.join().await;
-        self.member.was_join_limited |= matches!(joined, Err(LIMITED));
+        if matches!(joined, Err(LIMITED)) {
+            // As in Kafka, a full group removes a member that rejoins too late.
+            self.member.was_join_limited = true;
+            self.member.lose_membership();
+        }
         let joined = joined.map_err(|it| self.on_error("JoinGroup", it)).ok()?;
         let assignment = self.sync(&joined).await;
         let assignment = assignment
