@@ -43,6 +43,9 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 /// About 20 rolls a second during the wait for a full ISR.
 const MANY_SEGMENTS: usize = 600;
 
+/// The same rate during the probe. The fsyncs of these rolls alone can saturate a simulated disk.
+const MANY_SEGMENTS_IN_PROBE: usize = 140;
+
 /// The property that a run violates if it hangs.
 pub(crate) const TERMINATION: &str = "termination: the run finishes";
 
@@ -457,7 +460,12 @@ async fn heal(run: &Rc<Run>) -> Result<(), Failure> {
         for workload in &run.workloads {
             workload.settle(run).await?;
         }
-        probe::run(run).await?;
+        let mut probed = probe::run(run).await;
+        if probed.is_err() && raise_small_segments(run, MANY_SEGMENTS_IN_PROBE).await {
+            converge::await_full_isr(run).await?;
+            probed = probe::run(run).await;
+        }
+        probed?;
         let mut recovered = converge::await_full_isr(run).await;
         if recovered.is_err()
             && (raise_low_throttles(run).await | raise_small_segments(run, MANY_SEGMENTS).await)

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use self::clients::SecureWorkload;
 use crate::run::{Checked, Run, Workload};
 
-pub(crate) use plan::SecurePlan;
+pub(crate) use plan::{Attack, SecurePlan};
 
 impl Workload for SecurePlan {
     fn coverage() -> &'static [&'static str] {

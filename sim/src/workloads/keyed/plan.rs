@@ -14,6 +14,7 @@ use crate::plan::{
     Action, CompactionPlan, Durability, Fault, MessageFault, MessageKind, MessageRule, Plan, Setup,
     Target, TopicPlan, WorkloadPlan, one_of, pick, pick_ms,
 };
+use crate::workloads::security::{Attack, SecurePlan};
 
 /// The share of seeds that have the keyed workload, in permille.
 const KEYED_PERMILLE: u32 = 300;
@@ -409,11 +410,17 @@ impl WorkloadPlan for KeyedPlan {
         ]);
     }
 
-    fn broker_settings(&self, _: &Plan) -> Vec<(&'static str, String)> {
+    fn broker_settings(&self, plan: &Plan) -> Vec<(&'static str, String)> {
         let segment_bytes = self.internal_segment_bytes.into();
+        // A user that fills the memory with offsets would roll a small segment with each commit.
+        let attack = plan.get::<SecurePlan>().and_then(|secure| secure.greedy);
+        let offsets_bytes = match attack {
+            Some(Attack::Offsets) => 1 << 20,
+            _ => segment_bytes,
+        };
         let numbers = [
             ("transaction.state.log.segment.bytes", segment_bytes),
-            ("offsets.topic.segment.bytes", segment_bytes),
+            ("offsets.topic.segment.bytes", offsets_bytes),
             ("log.cleaner.dedupe.buffer.size", 24 * self.cleaner_keys),
             (
                 "log.cleaner.backoff.ms",
