@@ -412,16 +412,17 @@ impl WorkloadPlan for KeyedPlan {
 
     fn broker_settings(&self, plan: &Plan) -> Vec<(&'static str, String)> {
         let segment_bytes = self.internal_segment_bytes.into();
-        // A user that fills the memory with offsets would roll a small segment with each commit.
+        // A user that fills the memory with offsets would roll a small segment with each commit. A
+        // large one must not be rewritten for every few keys.
         let attack = plan.get::<SecurePlan>().and_then(|secure| secure.greedy);
-        let offsets_bytes = match attack {
-            Some(Attack::Offsets) => 1 << 20,
-            _ => segment_bytes,
+        let (offsets_bytes, cleaner_keys) = match attack {
+            Some(Attack::Offsets) => (1 << 20, 2_000),
+            _ => (segment_bytes, self.cleaner_keys),
         };
         let numbers = [
             ("transaction.state.log.segment.bytes", segment_bytes),
             ("offsets.topic.segment.bytes", offsets_bytes),
-            ("log.cleaner.dedupe.buffer.size", 24 * self.cleaner_keys),
+            ("log.cleaner.dedupe.buffer.size", 24 * cleaner_keys),
             (
                 "log.cleaner.backoff.ms",
                 self.cleaner_backoff.as_millis() as u64,

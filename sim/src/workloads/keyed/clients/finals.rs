@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_log::SegmentInfo;
 use highwater_testbed::ClientError;
 use highwater_timeline::Subject;
 use highwater_types::TopicIdPartition;
@@ -27,6 +28,9 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// The time that the three passes which remove a tombstone may spend on each segment.
 const CLEANING_TIME_PER_SEGMENT: Duration = Duration::from_millis(100);
+
+/// A larger segment counts as several of this size.
+const SMALL_SEGMENT_BYTES: u64 = 16 << 10;
 
 /// The final state of the keyed workload.
 #[derive(Clone, Debug, Default)]
@@ -91,9 +95,10 @@ fn cleaning_time(run: &Run) -> Duration {
             .topics()
             .filter(|it| it.settings.cleanup_policy.compact);
         let partitions = topics.flat_map(|it| it.online_partitions());
+        let weight = |segment: SegmentInfo| (segment.bytes / SMALL_SEGMENT_BYTES).max(1);
         partitions
-            .map(|it| it.with_log(|log| log.segments().count()))
-            .sum::<usize>()
+            .map(|partition| partition.with_log(|log| log.segments().map(weight).sum::<u64>()))
+            .sum::<u64>()
     });
     CLEANING_TIME_PER_SEGMENT * counts.max().unwrap_or(0) as u32
 }
