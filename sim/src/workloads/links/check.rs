@@ -4,6 +4,8 @@ mod pull;
 mod push;
 mod stops;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -68,6 +70,7 @@ pub(super) async fn all(pair: &Pair) -> Result<(), Failure> {
 /// A rejected record is skipped only when all other partitions have caught up.
 async fn catch_up(pair: &Pair) -> Result<Vec<LinkStatus>, Failure> {
     let limit = CATCH_UP_LIMIT + THROTTLE_TIME_MAX * u32::from(pair.plan.garbles());
+    let seen = RefCell::new(BTreeSet::new());
     retry(&pair.here, limit, async || {
         exec::sleep(Duration::from_millis(200)).await;
         let mut statuses = Vec::new();
@@ -88,7 +91,10 @@ async fn catch_up(pair: &Pair) -> Result<Vec<LinkStatus>, Failure> {
                 .partitions()
                 .find(|one| operator::rejected_offset(one).is_some())
             {
-                if !pair.plan.garbles() {
+                // For up to a second, the status still shows a record that was skipped.
+                let record = (stopped.topic.clone(), stopped.partition, stopped.position);
+                let is_new = seen.borrow_mut().insert(record);
+                if is_new && !pair.plan.garbles() {
                     await_health(run, true).await?;
                 }
                 operator::skip(pair, run, stopped).await?;
