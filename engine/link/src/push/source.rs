@@ -34,7 +34,7 @@ pub(super) struct Source {
     pub(super) inherited: BTreeMap<u32, ProducerBatches>,
     /// The remote partition count to which `ranges`, `inherited` and `stop` refer.
     partition_count: u32,
-    /// Since when the remote topic has seemed to have fewer partitions than that.
+    /// Since when the metadata has shown fewer remote partitions than `partition_count`.
     fewer_partitions_since: Option<Duration>,
     pub(super) stop: Option<Stop>,
     pub(super) missed_count: u64,

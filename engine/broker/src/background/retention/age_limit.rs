@@ -20,7 +20,7 @@ pub(crate) struct AgeLimit {
     pub(crate) retention_ms: u64,
     /// `segment.ms`, which bounds the time between the records of a chunk.
     pub(crate) segment_ms: u64,
-    /// The time that a majority of the brokers' clocks has reached; at most `own_ms`.
+    /// The time that a majority of the brokers' clocks has reached.
     pub(crate) now_ms: i64,
     /// This broker's clock, whose steps are in `clocks`.
     pub(crate) own_ms: i64,
@@ -74,8 +74,8 @@ impl AgeLimit {
 
     /// Whether more than `age_ms` has passed since a broker made `timestamp`.
     ///
-    /// An earlier time can give a higher age: `now_ms` may come from a clock that is behind, and then
-    /// seem to be long after another broker's step back. So the majority only delays what `own_ms` allows.
+    /// Both times must agree on that. If one broker has set its clock back by three hours, and `now_ms`
+    /// comes from a clock that is one hour behind, two hours would otherwise seem to have passed.
     fn exceeds(&self, timestamp: i64, age_ms: u64) -> bool {
         [self.now_ms, self.own_ms].into_iter().all(|now_ms| {
             u64::try_from(self.clocks.age_ms(timestamp, now_ms))

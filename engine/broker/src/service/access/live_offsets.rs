@@ -41,8 +41,8 @@ impl LiveOffsets {
     /// meets the same error. The caller has paused the log cleaner.
     ///
     /// A broker scans one partition of a topic at a time, because each scan needs about 40 bytes for
-    /// each key of the partition's largest state. It waits neither for another topic, so that many
-    /// committed offsets do not delay MQTT clients after a leader change, nor for another broker.
+    /// each key of the partition's largest state. Different topics are scanned concurrently, so that
+    /// a large `__consumer_offsets` does not delay MQTT clients. A scan never waits for another broker.
     pub async fn scan(broker: &Broker, leader: &Arc<Partition>) -> Self {
         let turns = (broker.ctx.key_scans.lock())
             .entry(leader.key().topic)
