@@ -145,6 +145,11 @@ impl StoreWatch {
                 check_leader(run, &truth, node.number(), partition)?;
             }
         }
+        // A controller that is still starting commits changes that the simulator cannot see yet, and deletes
+        // the objects that they release. The first check that sees those changes covers the deletions.
+        if !run.cluster.is_metadata_current() {
+            return Ok(());
+        }
         let deleted = run.cluster.objects().take_deleted();
         for url in &deleted {
             self.chunks.remove(url);
