@@ -7,7 +7,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use highwater_log::AbortedTransaction;
-use highwater_protocol_kafka::batch::{BatchHeader, HEADER_BYTES, attribute, varint};
+use highwater_protocol_kafka::batch::{
+    BatchHeader, Codec, HEADER_BYTES, Scratch, attribute, varint,
+};
 use highwater_types::Offset;
 
 use crate::share::{Acquired, LogRead, RecordRun};
@@ -25,8 +27,8 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Indexes what this broker has encoded for a read at `from`. No header spans two `parts`, and a
-    /// batch from which compaction has removed records is uncompressed and in one part.
+    /// Indexes what this broker has encoded for a read at `from`. No header spans two `parts`, and the
+    /// records of a batch are either in the part of its header or are the next part.
     pub(super) fn new(
         parts: Vec<Bytes>,
         from: Offset,
@@ -35,7 +37,8 @@ impl Batches {
         aborted.sort_unstable_by_key(|it| (it.producer.0, it.marker_offset));
         let (mut runs, mut positions) = (Vec::<RecordRun>::new(), Vec::new());
         let (mut end, mut at, mut part_at, mut total_count) = (from, 0, 0, 0);
-        for part in &parts {
+        let mut scratch = Scratch::new();
+        for (index, part) in parts.iter().enumerate() {
             while let Some(mut rest) = part.get(at - part_at..)
                 && let Some(header) = BatchHeader::fields(&mut rest)
             {
@@ -52,11 +55,17 @@ impl Batches {
                     }),
                 };
                 if header.attributes & attribute::CONTROL == 0 && !is_aborted(&header, &aborted) {
-                    if header.record_count as u64 == offset_count {
-                        push(base..base.plus(offset_count));
+                    // Compaction has removed the records of the other offsets. A batch that cannot be
+                    // decompressed is delivered whole, so that the consumer reports it.
+                    if header.record_count as u64 != offset_count
+                        && let records = (rest.get(..header.wire_len() - HEADER_BYTES))
+                            .unwrap_or_else(|| &parts[index + 1])
+                        && let Some(records) = decompress(&header, records, &mut scratch)
+                    {
+                        offset_deltas(records)
+                            .for_each(|delta| push(base.plus(delta)..base.plus(delta + 1)));
                     } else {
-                        let deltas = offset_deltas(&rest[..header.wire_len() - HEADER_BYTES]);
-                        deltas.for_each(|delta| push(base.plus(delta)..base.plus(delta + 1)));
+                        push(base..base.plus(offset_count));
                     }
                 }
                 positions.push(at..at + header.wire_len());
@@ -133,6 +142,21 @@ fn is_aborted(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
     header.attributes & attribute::TRANSACTIONAL != 0 && aborted.get(next).is_some_and(contains)
 }
 
+/// The uncompressed form of `records`, the bytes after `header`.
+fn decompress<'a>(
+    header: &BatchHeader,
+    records: &'a [u8],
+    scratch: &'a mut Scratch,
+) -> Option<&'a [u8]> {
+    let codec = header.codec().ok()?;
+    if codec == Codec::None {
+        return Some(records);
+    }
+    // The length of a batch is an `i32`.
+    let inflated = scratch.inflate_all(codec, records, i32::MAX as usize);
+    inflated.is_ok().then(|| scratch.inflated())
+}
+
 /// The offset delta of each of the uncompressed `records`.
 fn offset_deltas(mut records: &[u8]) -> impl Iterator<Item = u64> {
     std::iter::from_fn(move || {
@@ -142,4 +166,40 @@ fn offset_deltas(mut records: &[u8]) -> impl Iterator<Item = u64> {
         varint::take_i64(&mut fields).ok()?;
         u64::try_from(varint::take_i32(&mut fields).ok()?).ok()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol_kafka::batch::{WireBatch, WireRecord, write};
+
+    use super::*;
+
+    #[test]
+    fn only_the_offsets_that_compaction_has_left_are_deliverable() {
+        let record = WireRecord::new(0, None, Some(Bytes::from_static(b"value")));
+        let mut batch = WireBatch::of(vec![record; 8]);
+        batch
+            .records
+            .retain(|one| [0, 2, 3, 6].contains(&one.offset));
+        for codec in [
+            Codec::None,
+            Codec::Gzip,
+            Codec::Snappy,
+            Codec::Lz4,
+            Codec::Zstd,
+        ] {
+            let wire = write(&batch, codec).freeze();
+            let split = vec![wire.slice(..HEADER_BYTES), wire.slice(HEADER_BYTES..)];
+            for parts in [vec![wire.clone()], split] {
+                let read = Batches::new(parts, Offset(1), Vec::new()).read;
+                let runs: Vec<_> = read.runs.into_iter().map(|run| run.offsets).collect();
+                assert_eq!(
+                    runs,
+                    [Offset(2)..Offset(4), Offset(6)..Offset(7)],
+                    "{codec:?}"
+                );
+                assert_eq!(read.offsets, Offset(1)..Offset(8));
+            }
+        }
+    }
 }
