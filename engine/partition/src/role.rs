@@ -121,7 +121,15 @@ impl Partition {
     /// with an older leader epoch is ignored. `tier` is the partition's tier, from the same metadata
     /// image or a newer one.
     pub fn apply_partition_state(&self, metadata: &PartitionState, tier: Option<&Arc<Tier>>) {
-        let mut state = self.lock();
+        self.apply_state_locked(&mut self.lock(), metadata, tier);
+    }
+
+    pub(crate) fn apply_state_locked(
+        &self,
+        state: &mut ReplicaState,
+        metadata: &PartitionState,
+        tier: Option<&Arc<Tier>>,
+    ) {
         if state.lifecycle.is_deleted() {
             return;
         }
@@ -354,7 +362,7 @@ impl ReplicaState {
     }
 
     /// Asks the controller for another election, without having led in this epoch.
-    fn decline_leadership(&mut self, metadata: &PartitionState) {
+    pub(crate) fn decline_leadership(&mut self, metadata: &PartitionState) {
         self.become_follower(metadata);
         self.role = Role::Resigned {
             partition_epoch: metadata.partition_epoch,

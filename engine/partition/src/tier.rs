@@ -3,6 +3,7 @@
 //! Nothing else in this crate knows about tiers: its log start offset is the local one.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_log::{AbortedTransaction, CleanError, ReadError};
@@ -50,24 +51,32 @@ impl Partition {
         self.lock().is_elected_but_idle(metadata)
     }
 
-    /// Installs the producer `snapshot` from the end of the tier, if there is one, and becomes the leader.
-    pub fn lead_with_producers(&self, metadata: &PartitionState, snapshot: Option<Bytes>) {
-        {
-            let mut state = self.lock();
-            if !state.is_elected_but_idle(metadata) {
-                return;
-            }
-            if let Some(snapshot) = snapshot
-                && state.log.install_producers(&ProducerPage {
-                    from: ProducerId(0),
-                    next: None,
-                    snapshot,
-                })
-            {
-                self.runtime.mark("partition.producers-from-tier");
-            }
+    /// Installs the producer `snapshot` from the end of `tier`, if there is one, and becomes the leader.
+    pub fn lead_with_producers(
+        &self,
+        metadata: &PartitionState,
+        tier: Option<&Arc<Tier>>,
+        snapshot: Option<Bytes>,
+    ) {
+        let mut state = self.lock();
+        if !state.is_elected_but_idle(metadata) {
+            return;
         }
-        self.apply_partition_state(metadata, None);
+        // A disk failure since the election may have undone the restart of the log.
+        if tier.is_some_and(|tier| !state.continue_from_tier(tier, metadata)) {
+            state.decline_leadership(metadata);
+            return state.notify_subscribers();
+        }
+        if let Some(snapshot) = snapshot
+            && state.log.install_producers(&ProducerPage {
+                from: ProducerId(0),
+                next: None,
+                snapshot,
+            })
+        {
+            self.runtime.mark("partition.producers-from-tier");
+        }
+        self.apply_state_locked(&mut state, metadata, None);
     }
 }
 
@@ -126,7 +135,6 @@ impl ReplicaState {
         metadata.leader == Some(self.me)
             && metadata.leader_epoch == self.epoch
             && matches!(self.role, Role::Following(None))
-            && self.log.producers().missing_from().is_some()
             && !self.lifecycle.is_deleted()
     }
 }

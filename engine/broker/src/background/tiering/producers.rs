@@ -74,7 +74,8 @@ impl Tiers {
             match read.await {
                 Ok(snapshot) => {
                     if self.awaiting_producers(partition).as_ref() == Some(&elected) {
-                        return partition.lead_with_producers(&elected, snapshot);
+                        let state = self.ctx.metadata.state();
+                        return partition.lead_with_producers(&elected, state.tier(key), snapshot);
                     }
                 }
                 Err(error) => {
