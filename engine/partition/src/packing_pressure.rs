@@ -111,13 +111,12 @@ impl Partition {
             _ if !state.is_in_sync => {
                 // The leader may have packed segments early, so a new replica packs all that exist.
                 let is_new = state.log.start() == state.log.end();
-                let ahead_ms = if is_new {
-                    state.log.config().packing.delay_ms
-                } else {
-                    0
-                };
-                let time_ms = self.runtime.wall_ms().saturating_add_unsigned(ahead_ms);
-                *state.packing.copy_time_ms.get_or_insert(time_ms)
+                let wall_ms = self.runtime.wall_ms();
+                let ahead_ms = wall_ms.saturating_add_unsigned(state.log.config().packing.delay_ms);
+                let first_ms = if is_new { ahead_ms } else { wall_ms };
+                // After the clock has moved back, later segments must not count as older than the copy.
+                let time_ms = state.packing.copy_time_ms.unwrap_or(first_ms).min(ahead_ms);
+                *state.packing.copy_time_ms.insert(time_ms)
             }
             _ => return false,
         };
