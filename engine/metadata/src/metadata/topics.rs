@@ -239,7 +239,7 @@ impl Metadata {
             if acked_before_fsync && !acks_before_fsync(draft) {
                 let records = self.with_draft_context(draft, |state, context| {
                     state.switch_to_fsync(name, context)
-                });
+                })?;
                 draft.add_all(records);
             }
             Ok(())

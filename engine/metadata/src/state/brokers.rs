@@ -7,8 +7,8 @@ use highwater_types::{BrokerId, DiskProblem, TopicIdPartition, plant};
 
 use super::missing_directory::DataDirectory;
 use super::{
-    BrokerState, BrokerStatus, ElectionContext, MetadataRecord, MetadataState, PartitionState,
-    Topic, Unverified,
+    AlterConfigError, BrokerState, BrokerStatus, ElectionContext, MetadataRecord, MetadataState,
+    PartitionState, Topic, Unverified,
 };
 
 /// The registration that a broker sends at startup.
@@ -219,30 +219,37 @@ impl MetadataState {
 
     /// Returns the records for switching topic `name` to `durability=fsync`. Brokers that are down
     /// may have lost acknowledged records, and under the new setting their return is not treated as
-    /// a loss. So they are removed from the ISR and ELR now, wherever an ISR member is still up.
-    #[must_use]
+    /// a loss. So they are removed from the ISR and ELR now.
+    ///
+    /// # Errors
+    /// [`AlterConfigError::NoLiveLeader`] if one of them would have to stay.
     pub fn switch_to_fsync(
         &self,
         name: &str,
         context: &ElectionContext<'_>,
-    ) -> Vec<MetadataRecord> {
+    ) -> Result<Vec<MetadataRecord>, AlterConfigError> {
         let mut records = Vec::new();
         let Some(topic) = self.topic(name) else {
-            return records;
+            return Ok(records);
         };
-        let is_unfenced =
-            |member: &BrokerId| (context.broker_status)(*member) != BrokerStatus::Fenced;
+        let status = context.broker_status;
+        let is_unfenced = |member: &BrokerId| status(*member) != BrokerStatus::Fenced;
         for (state, partition) in topic.partitions.iter().zip(0..) {
-            let mut next = state.clone();
-            if next.in_sync.iter().any(is_unfenced) {
-                next.in_sync.retain(is_unfenced);
-                next.eligible.retain(is_unfenced);
+            // The loss of the only replica is not recorded in the metadata.
+            if state.replicas.len() == 1 {
+                continue;
             }
+            if !state.leader.is_some_and(|leader| status(leader).is_alive()) {
+                return Err(AlterConfigError::NoLiveLeader { partition });
+            }
+            let mut next = state.clone();
+            next.in_sync.retain(is_unfenced);
+            next.eligible.retain(is_unfenced);
             if next != *state {
                 records.push(state.change_to(next, TopicIdPartition::new(topic.id, partition)));
             }
         }
-        records
+        Ok(records)
     }
 
     /// The record that sets whether a broker is fenced and whether it is leaving;
