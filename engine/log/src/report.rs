@@ -27,7 +27,7 @@ pub struct RecoveryReport {
     pub broken_segments: Vec<String>,
     /// The number of segments with a corrupt header whose records are all still served.
     pub corrupt_headers: u64,
-    /// The offset range `[from, to)` of synced records that were lost.
+    /// The offset range `[from, to)` of synced records that were lost, or whose leader epochs were.
     pub missing: Option<(Offset, Offset)>,
     /// The lost tail, if the head of the log was lost too. `missing` is then the head.
     pub missing_tail: Option<(Offset, Offset)>,

@@ -78,7 +78,7 @@ impl Log {
         let before = self.epochs.clone();
         let mut epochs = std::mem::take(&mut self.epochs);
         let mut producers = std::mem::take(&mut self.producers);
-        let mut replayed = 0;
+        let (mut replayed, mut unreadable) = (0, None);
         self.local
             .walk(epochs_from.min(producers_from), end, |step| match step {
                 Step::Batch(head) => {
@@ -99,11 +99,17 @@ impl Log {
                 Step::Gap(end) if end <= producers_from => {}
                 Step::Gap(_) => producers.reset(),
                 Step::Unreadable(from, end) => {
+                    unreadable.get_or_insert((from, end));
                     let from = from.max(producers_from);
                     producers.skip_unreadable(from, end);
                 }
             })?;
         recovery.report.batches_replayed += replayed;
+        if before.newest().is_none() {
+            // A rebuilt cache lacks the epochs of unreadable batches. As a leader, this replica would make
+            // its followers truncate their copies of them, so they count as lost.
+            recovery.report.missing = recovery.report.missing.or(unreadable);
+        }
         (self.epochs, self.producers) = (epochs, producers);
         self.local.active.last_fingerprint = None;
         self.meta

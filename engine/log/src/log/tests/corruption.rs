@@ -190,6 +190,27 @@ fn a_corrupt_header_below_the_checkpoint_loses_no_record_if_the_first_batch_is_i
 }
 
 #[test]
+fn records_whose_epochs_cannot_be_rebuilt_are_reported_as_missing() {
+    let rt = TestRuntime::new(1);
+    let mut log = create_synced(&rt);
+    let mut lens = Vec::new();
+    for epoch in [1, 2, 4] {
+        log.append(&mut batch(&["v"]), LeaderEpoch(epoch), NOW_MS)
+            .expect("space");
+        lens.extend(log.segments().map(|segment| segment.bytes));
+    }
+    sync(&rt, &mut log);
+    let checkpoint = log.checkpoint();
+    drop(log);
+    let rt = rt.kill();
+    assert!(rt.sim_disk().corrupt("orders-0/partition.meta", 9, 1));
+    assert!(rt.sim_disk().corrupt("orders-0/0.msg", lens[0] + 2, 1));
+    let (log, report) = open(&rt, Some(checkpoint), false);
+    assert_eq!(log.end(), Offset(3));
+    assert_eq!(report.missing, Some((Offset(1), Offset(3))), "{report}");
+}
+
+#[test]
 fn a_corrupt_partition_meta_is_rebuilt_from_the_log() {
     let rt = TestRuntime::new(1);
     let mut log = create_synced(&rt);
