@@ -30,6 +30,9 @@ const STEP_BYTES: u64 = 8 << 20;
 /// By how much writers may get ahead of the thread before it stops pausing.
 const LAG_BYTES_MAX: u64 = 1 << 30;
 
+/// The same in entries, which take memory and inodes however small their files are.
+const LAG_ENTRIES_MAX: usize = 1_024;
+
 /// How long a file may stay open or mapped. After that it is unlinked, and its last user frees it.
 const IN_USE_MAX: Duration = Duration::from_secs(60);
 const IN_USE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -229,17 +232,20 @@ impl Shared {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
     StepsWithPauses,
-    /// Writers take space faster than it is freed.
+    /// Writers take space, or remove files, faster than they are freed.
     Steps,
     WholeFiles,
 }
 
 impl Pace {
-    /// `free_before` is the free space in bytes when the trash was last empty.
-    fn of(volume: Volume, free_before: u64) -> Self {
+    /// `free_before` is the free space in bytes when the trash was last empty. `added_count` entries
+    /// were added since the thread took those that it is freeing.
+    fn of(volume: Volume, free_before: u64, added_count: usize) -> Self {
         if !volume.admits(WriteClass::Optional, LAG_BYTES_MAX) {
             Self::WholeFiles
-        } else if volume.free_bytes < free_before.saturating_sub(LAG_BYTES_MAX) {
+        } else if volume.free_bytes < free_before.saturating_sub(LAG_BYTES_MAX)
+            || added_count > LAG_ENTRIES_MAX
+        {
             Self::Steps
         } else {
             Self::StepsWithPauses
@@ -339,10 +345,12 @@ impl<'a> Pass<'a> {
     }
 
     fn pace(&mut self) -> Pace {
-        let root = &self.shared.root;
-        match files::volume(root) {
-            Ok(volume) if !self.shared.lock().is_closed => {
-                Pace::of(volume, *self.free_before.get_or_insert(volume.free_bytes))
+        let volume = files::volume(&self.shared.root);
+        let state = self.shared.lock();
+        match volume {
+            Ok(volume) if !state.is_closed => {
+                let free_before = *self.free_before.get_or_insert(volume.free_bytes);
+                Pace::of(volume, free_before, state.queue.len())
             }
             _ => Pace::WholeFiles,
         }

@@ -88,18 +88,20 @@ fn the_trash_of_a_killed_process_is_freed_but_no_file_that_it_only_links_to() {
 
 #[test]
 fn pauses_end_when_writers_are_faster_and_steps_when_the_disk_is_nearly_full() {
-    let pace = |free: u64, before: u64| {
+    let pace = |free: u64, before: u64, added_count| {
         Pace::of(
             Volume {
                 free_bytes: free << 20,
                 ..Volume::UNLIMITED
             },
             before << 20,
+            added_count,
         )
     };
-    assert_eq!(pace(50_000, 50_500), Pace::StepsWithPauses);
-    assert_eq!(pace(50_000, 52_000), Pace::Steps);
-    assert_eq!(pace(1_100, 100), Pace::WholeFiles);
+    assert_eq!(pace(50_000, 50_500, 100), Pace::StepsWithPauses);
+    assert_eq!(pace(50_000, 50_500, 2_000), Pace::Steps);
+    assert_eq!(pace(50_000, 52_000, 0), Pace::Steps);
+    assert_eq!(pace(1_100, 100, 0), Pace::WholeFiles);
 }
 
 #[test]
