@@ -173,7 +173,7 @@ def test_nothing_is_lost_while_a_cluster_grows_shrinks_and_is_recovered(launcher
         await_progress()
     load.stop()
     mqtt_load.brokers = nodes.brokers
-    verify(nodes.bootstrap, book, mqtt_load)
+    log, _, _ = verify(nodes.bootstrap, book, mqtt_load)
     print(summary(load, mqtt_load))
 
     # The survivor is a broker that joined last, and not the controller.
@@ -183,6 +183,10 @@ def test_nothing_is_lost_while_a_cluster_grows_shrinks_and_is_recovered(launcher
     for node in machines.keys() - {survivor}:
         shutil.rmtree(machines[node].data)
     run(nodes.binary, "cluster", "recover", machines[survivor].data, "--yes")
+    # The group `alone` commits a counter, and a recovery lowers the offsets that are beyond the end of a log.
+    for (_, topic, partition), sent in book.commits.items():
+        for commit in sent:
+            commit.offset = min(commit.offset, log[topic, partition][-1][0] + 1)
     nodes.start(survivor)
     mqtt_load.brokers = {survivor: machines[survivor]}
     verify(machines[survivor].bootstrap, book, mqtt_load)
