@@ -72,9 +72,9 @@ def an_operator_can_skip_a_corrupt_record_that_blocks_the_retained_messages(worl
     equal(world.resume("offline").next().payload, b"last", "the backlog")
 
 
-@case("containment", nodes=(1,), slow=True)
+@case("containment", nodes=(1,), settings=["memory.limit=512MiB"], slow=True)
 def stored_sessions_do_not_bypass_the_limit_on_filter_levels(world):
-    # Each core takes nine of these sessions.
+    # While one of these sessions is connected, its filter needs 25 MB.
     names = [f"deep-{number}" for number in range(24)]
     for name in names:
         world.session(name, name + "/" * 64_000, qos=1).disconnect()

@@ -87,7 +87,7 @@ class World:
 
 
 def run(function, count, settings, options, launcher):
-    # The broker's memory limits apply to each core, so every machine runs a case on two cores.
+    # The broker has an MQTT hub on each core, so every machine runs a case on two cores.
     cores = sorted(os.sched_getaffinity(0))
     os.sched_setaffinity(0, random.sample(cores, min(2, len(cores))))
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
