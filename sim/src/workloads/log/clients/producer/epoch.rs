@@ -15,6 +15,7 @@ use crate::client::producer::LastAcked;
 use crate::client::records::ProducerSequence;
 use crate::client::{deposed, is_retriable};
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::{Failure, History, SentRecord, TopicPartition};
 use crate::plan::up_to;
 use crate::run::Phase;
@@ -131,10 +132,14 @@ impl LogProducer {
         self.run.log(&self.client.name, what.clone());
         let (_, sent) = self.client.route.last_answered();
         let run = &self.run;
+        // A restore rebuilds the producer state from the batches that it copies to the disk.
+        let is_forgotten = run.cluster.restores() > 0
+            && run.cluster.local_start(broker, partition) > Some(by.offset);
         if code == ResponseError::InvalidProducerEpoch.code() {
             run.marks.add("workload.old-epoch-rejected");
         } else if !is_retriable(code)
             && !run.excuses_cut(partition, by.offset, by.created)
+            && !run.exemptions.excuses(Exemption::AfterBackup, is_forgotten)
             && (code == 0 || !deposed::excuses_produce(run, broker, partition, sent))
         {
             let property =
