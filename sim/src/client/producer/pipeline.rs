@@ -7,6 +7,7 @@ use kafka_protocol::ResponseError;
 
 use super::{Batch, LastAcked, Producer};
 use crate::client::{deposed, is_retriable};
+use crate::exemption::Exemption;
 use crate::history::losses::ANY_OFFSET;
 use crate::history::{Failure, TopicPartition};
 
@@ -217,6 +218,17 @@ impl Producer {
                     .run
                     .excuses_cut(partition, last.offset, last.created.min(batch.created))
                 {
+                    return true;
+                }
+                // After an unclean election a partition accepts any first sequence number, as in Kafka.
+                // So the second batch of a new producer can overtake the first, if that went to the old leader.
+                let state =
+                    (self.run.cluster).partition(&partition.topic_name(), partition.partition);
+                let is_unclean = state.is_some_and(|state| state.unclean_epoch.0 > 0);
+                let is_overtaken = is_unclean
+                    && batch.stamp.sequence == 0
+                    && (queue.last_acked).is_some_and(|acked| acked.stamp > batch.stamp);
+                if (self.run.exemptions).excuses(Exemption::UncleanElection, is_overtaken) {
                     return true;
                 }
                 let property =
