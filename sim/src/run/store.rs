@@ -423,8 +423,9 @@ fn check_leader(
             .remote
             .is_some_and(|it| it.uploads_stop_at.is_some())
         && truth.tier(key).is_none_or(|it| it.log.is_empty());
-    // A restore creates no tier for a partition whose tiered records were all deleted.
-    let is_restored_start = truth.tier(key).is_none()
+    // A restore creates no tier for a partition whose tiered records were all deleted. A DeleteRecords
+    // request below the log start offset then creates an empty one.
+    let is_restored_start = truth.tier(key).is_none_or(|tier| tier.log.is_empty())
         && run
             .plan
             .partition(&name.topic, name.partition)

@@ -271,9 +271,13 @@ fn committed_on(nodes: &[&Node]) -> BTreeMap<TopicIdPartition, Offset> {
     let mut committed = BTreeMap::new();
     for broker in nodes.iter().filter_map(|node| node.broker()) {
         for partition in broker.catalog().partitions() {
-            let synced = partition.with_log(|log| log.synced());
-            let known = committed.entry(partition.key()).or_insert(Offset::ZERO);
-            *known = partition.offsets().high_watermark.min(synced).max(*known);
+            let offsets = partition.offsets();
+            let end = (offsets.high_watermark).min(partition.with_log(|log| log.synced()));
+            // A follower that has just restarted its log at the leader's start has no records to lose.
+            if end > offsets.start {
+                let known = committed.entry(partition.key()).or_insert(Offset::ZERO);
+                *known = end.max(*known);
+            }
         }
     }
     committed
