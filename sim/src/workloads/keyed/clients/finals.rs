@@ -77,13 +77,33 @@ pub(crate) async fn await_settled(run: &Run) -> Result<(), Failure> {
         let property = "no hanging transactions: the last stable offset reaches the high watermark";
         return Err(Failure::liveness(property, what).about(subject));
     }
-    if exec::wait(LIMIT, || uncompacted(run)).await.is_some()
-        && let Some(what) = exec::wait(cleaning_time(run), || uncompacted(run)).await
-    {
-        let property = "compaction progress: obsolete records are removed from sealed segments";
-        return Err(Failure::liveness(property, what));
+    loop {
+        let compacted_before = compacted_count(run);
+        let Some(what) = exec::wait(LIMIT + cleaning_time(run), || uncompacted(run)).await else {
+            return Ok(());
+        };
+        // With a small offset map, a replica needs many passes to reach the end of its log.
+        if compacted_count(run) <= compacted_before {
+            let property = "compaction progress: obsolete records are removed from sealed segments";
+            return Err(Failure::liveness(property, what));
+        }
     }
-    Ok(())
+}
+
+/// The sum of the offsets up to which the replicas of the keyed topics are compacted. No one writes
+/// to them any more, so it has a limit.
+fn compacted_count(run: &Run) -> u64 {
+    let mut count = 0;
+    for (_, broker) in run.cluster.brokers() {
+        for partition in broker.catalog().partitions() {
+            let name = partition.name();
+            let keyed = run.plan.partition(&name.topic, name.partition);
+            if keyed.is_some_and(|one| run.plan.keyed_partitions().any(|other| other == one)) {
+                count += partition.with_log(|log| log.compaction().end().0);
+            }
+        }
+    }
+    count
 }
 
 /// How long a partition may wait for the passes over other partitions. A broker compacts one at a

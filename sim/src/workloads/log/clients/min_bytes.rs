@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_log::SegmentInfo;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use highwater_types::{Offset, TopicIdPartition};
@@ -74,6 +75,8 @@ struct Fetched {
     sent: Duration,
     /// Whether the offset was only in the tier when the fetch was sent.
     was_tiered: bool,
+    /// Whether the segment of the offset was packed while the fetch waited. A read unpacks only part of it.
+    was_packed_meanwhile: bool,
     records: Vec<ReadRecord>,
     high_watermark: i64,
 }
@@ -165,6 +168,7 @@ impl MinBytesConsumer {
             .run
             .cluster
             .is_only_tiered(leader.broker, partition, offset);
+        let was_packed = self.is_packed(leader.broker, offset);
         let response = self.route.call(leader.broker, version, &request).await?;
         let omitted = || ClientError::Malformed(format!("Fetch response omits {partition}"));
         let part = fetched_partition(&response).ok_or_else(omitted)?;
@@ -183,6 +187,7 @@ impl MinBytesConsumer {
             sent,
             records,
             was_tiered,
+            was_packed_meanwhile: !was_packed && self.is_packed(leader.broker, offset),
             high_watermark: part.high_watermark,
         }))
     }
@@ -241,7 +246,9 @@ impl MinBytesConsumer {
                 }) && run
                     .cluster
                     .is_only_tiered(fetched.broker, partition, fetched.offset);
-            let may_leave_out = is_loading || self.may_be_cut_after_wait(fetched);
+            let may_leave_out = is_loading
+                || fetched.was_packed_meanwhile && !fetched.records.is_empty()
+                || self.may_be_cut_after_wait(fetched);
             match undisturbed {
                 Some(_) if elapsed > limit => Some("max_wait_ms: a fetch returns in time"),
                 Some((_, committed)) if end < committed && !may_leave_out => {
@@ -294,17 +301,24 @@ impl MinBytesConsumer {
     /// Whether the broker still has the fetch offset in the segment of the last committed record.
     /// As in Kafka, a fetch from an older segment does not wait.
     fn is_in_last_segment(&self, fetched: &Fetched) -> bool {
-        let segment_end = || {
-            let catalog = self.run.cluster.node(fetched.broker).broker()?.catalog();
-            let topic = catalog.named(&self.partition.topic_name())?;
-            let partition = catalog.with_key(TopicIdPartition::new(
-                topic.id,
-                self.partition.partition as u32,
-            ))?;
-            let offset = Offset::from_wire(fetched.offset)?;
-            partition
-                .with_log(|log| (log.start() <= offset).then(|| log.local().segment_end(offset)))
-        };
-        segment_end().is_some_and(|end| end.wire() >= fetched.high_watermark)
+        let segment = self.segment_at(fetched.broker, fetched.offset);
+        segment.is_some_and(|segment| segment.end.wire() >= fetched.high_watermark)
+    }
+
+    fn is_packed(&self, broker: u8, offset: i64) -> bool {
+        let segment = self.segment_at(broker, offset);
+        segment.is_some_and(|segment| segment.packed_bytes.is_some())
+    }
+
+    /// The segment in which `broker` has `offset`, or the last one for the log end offset.
+    fn segment_at(&self, broker: u8, offset: i64) -> Option<SegmentInfo> {
+        let catalog = self.run.cluster.node(broker).broker()?.catalog();
+        let topic = catalog.named(&self.partition.topic_name())?;
+        let key = TopicIdPartition::new(topic.id, self.partition.partition as u32);
+        let offset = Offset::from_wire(offset)?;
+        catalog.with_key(key)?.with_log(|log| {
+            let begun = log.segments().take_while(|segment| segment.start <= offset);
+            begun.last().filter(|_| log.start() <= offset)
+        })
     }
 }

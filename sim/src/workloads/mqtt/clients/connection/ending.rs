@@ -81,14 +81,19 @@ impl ClientConnection<'_> {
     /// Sends nothing more, and checks that a healthy broker closes the connection in time.
     async fn await_keep_alive_expiry(&mut self) -> Result<End, Stop> {
         let began = exec::now();
-        let until = began + 2 * KEEP_ALIVE;
+        let mut until = began + 2 * KEEP_ALIVE;
         while exec::now() <= until {
             if self.cx.socket.read(until).await.is_err() {
                 self.cx.run.marks.add("workload.mqtt-keep-alive-expired");
                 return Ok(End::Client);
             }
             while let Some(frame) = self.cx.socket.buffered()? {
-                self.check_keep_alive(&frame.decode()?)?;
+                let packet = frame.decode()?;
+                self.check_keep_alive(&packet)?;
+                // The broker is still reading the earlier publishes, so the silence has not reached it.
+                if matches!(packet, Packet::PubAck(_) | Packet::PubRec(_)) {
+                    until = exec::now() + 2 * KEEP_ALIVE;
+                }
             }
         }
         let run = self.cx.run;
