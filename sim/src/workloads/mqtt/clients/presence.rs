@@ -40,11 +40,13 @@ pub(super) async fn finish(run: &Rc<Run>) -> Result<(), Failure> {
     let is_toggled = run.history.borrow().mqtt().presence.is_toggled;
     if is_toggled {
         spawn_subscriber(run, "watcher-last");
+        // One client for all attempts: a new one would begin with the same broker, which may be gone.
+        let mut admin = Configurer::new(Rc::clone(run), NAME);
         retry(run, FINISH_LIMIT, async || {
             let result = presence_records::check(run.history.borrow().mqtt());
             if result.is_err() {
                 // Repeated, because a request that has timed out can still turn it off.
-                set(run, true).await;
+                set(run, &mut admin, true).await;
                 exec::sleep(PAUSE).await;
             }
             // A view can be wrong until presence is on.
@@ -63,12 +65,12 @@ async fn toggle(run: Rc<Run>) {
     let rng = &mut stream(run.plan.seed, NAME);
     while run.phase.get() == Phase::Faults {
         exec::sleep(up_to(rng, Duration::from_secs(3))).await;
-        set(&run, pick(rng, 0, 3) > 0).await;
+        let mut admin = Configurer::new(Rc::clone(&run), NAME);
+        set(&run, &mut admin, pick(rng, 0, 3) > 0).await;
     }
 }
 
-async fn set(run: &Rc<Run>, is_on: bool) {
-    let mut admin = Configurer::new(Rc::clone(run), NAME);
+async fn set(run: &Run, admin: &mut Configurer, is_on: bool) {
     let setting = (SETTING, Some(is_on.to_string()));
     if let Err(error) = admin
         .alter((BROKER, ""), setting, "workload.presence-altered")
