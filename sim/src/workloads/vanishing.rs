@@ -28,6 +28,7 @@ use crate::history::Failure;
 use crate::plan::Plan;
 use crate::run::limits::EVICTION;
 use crate::run::{Phase, Run, Workload};
+use crate::workloads::keyed::clients::finals::cleaning_time;
 use crate::workloads::security::SecurePlan;
 
 pub(crate) use plan::{VanishingPlan, draw_eviction};
@@ -195,7 +196,7 @@ impl ExpiryCheck<'_> {
                     }
                     break;
                 }
-                Ok(true) if stable > age_max => {
+                Ok(true) if stable > age_max + self.cleaner_delay() => {
                     return Err(Failure::liveness(
                         "expiry: what a vanished client left behind is removed",
                         format!(
@@ -252,6 +253,15 @@ impl ExpiryCheck<'_> {
             _ => (Duration::ZERO, Duration::ZERO),
         };
         Some((lifetime.saturating_sub(early), lifetime + self.grace + late))
+    }
+
+    /// How long the removal may wait for the compaction of other partitions.
+    fn cleaner_delay(&self) -> Duration {
+        if Expiring::COMPACTED.contains(&self.kind) {
+            cleaning_time(self.run)
+        } else {
+            Duration::ZERO
+        }
     }
 
     fn last_fault(&self) -> Option<Duration> {

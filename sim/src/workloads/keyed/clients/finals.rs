@@ -108,7 +108,7 @@ fn compacted_count(run: &Run) -> u64 {
 
 /// How long a partition may wait for the passes over other partitions. A broker compacts one at a
 /// time, and an internal topic can have hundreds of small segments.
-fn cleaning_time(run: &Run) -> Duration {
+pub(crate) fn cleaning_time(run: &Run) -> Duration {
     let counts = run.cluster.brokers().map(|(_, broker)| {
         let catalog = broker.catalog();
         let topics = catalog
