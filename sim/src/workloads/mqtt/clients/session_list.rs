@@ -1,10 +1,7 @@
 //! Lists the stored sessions as `highwater session list` does, which also shows those whose clients
 //! never return.
 
-use std::time::Duration;
-
 use highwater_protocol_admin::{ListSessions, SessionDescription};
-use highwater_runtime::task::{Either, select_biased};
 use highwater_types::SessionKey;
 
 use super::FINISH_LIMIT;
@@ -15,8 +12,6 @@ use crate::history::Failure;
 use crate::run::Run;
 use crate::workloads::mqtt::MqttPlan;
 use crate::workloads::mqtt::check::session::lifetime;
-
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until the sessions with a short expiry and no client are gone, while all others remain.
 ///
@@ -34,15 +29,15 @@ pub(super) async fn await_expiry(run: &Run) -> Result<(), Failure> {
     }
     retry(run, FINISH_LIMIT, async || {
         let sent = exec::now();
-        match select_biased(list(run), exec::sleep(REQUEST_TIMEOUT)).await {
-            Either::First(Some(sessions)) => clients.iter().try_for_each(|client| {
+        match list(run).await {
+            Some(sessions) => clients.iter().try_for_each(|client| {
                 let history = run.history.borrow();
                 let history = history.mqtt();
                 let id = &client.client_id;
                 let is_listed = sessions.iter().any(|one| one.client_id == *id);
                 lifetime::check_listed(history, id, is_listed, sent..exec::now())
             }),
-            _ => Err(Failure::liveness(
+            None => Err(Failure::liveness(
                 "MQTT progress: the sessions can be listed after the faults end",
                 format!("after {FINISH_LIMIT:?}"),
             )),
@@ -51,6 +46,7 @@ pub(super) async fn await_expiry(run: &Run) -> Result<(), Failure> {
     .await
 }
 
+/// Each page has its own timeout, because the broker counts the backlogs of each for up to 5 s.
 async fn list(run: &Run) -> Option<Vec<SessionDescription>> {
     let node = run.cluster.brokers().next()?.0.number();
 
