@@ -92,6 +92,8 @@ pub struct Run {
     pub(crate) unplanned_cuts: RefCell<Vec<(TopicIdPartition, u64)>>,
     /// How often a restore or a recovery may have lost the state of coordinators.
     pub(crate) coordinator_losses: Cell<u32>,
+    /// When the machines were stopped for `cluster recover`.
+    pub(crate) recovered_at: Cell<Option<Duration>>,
     /// Decides which records may be deleted.
     pub(crate) retention: RefCell<Retention>,
     /// The tiers and backups in the object store.
@@ -137,6 +139,7 @@ impl Run {
             losses: RefCell::default(),
             unplanned_cuts: RefCell::default(),
             coordinator_losses: Cell::new(0),
+            recovered_at: Cell::new(None),
             retention: RefCell::default(),
             remote: RefCell::default(),
             workloads,

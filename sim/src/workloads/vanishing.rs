@@ -237,6 +237,10 @@ impl ExpiryCheck<'_> {
                 (lifetime.saturating_sub(idle), Duration::ZERO)
             }
             Expiring::Connection if is_disturbed() => return None,
+            // `cluster recover` aborts the open transactions.
+            Expiring::Transaction if self.run.recovered_at.get() >= Some(self.began) => {
+                (lifetime, Duration::ZERO)
+            }
             // A new coordinator continues the timeout by its wall clock.
             Expiring::Transaction if has_moved => (skew(self.began), Duration::ZERO),
             // After a recovery, a segment ages from its creation.

@@ -110,6 +110,7 @@ impl ClusterNemesis {
         for node in world.nodes() {
             lose_power(run, node, Tear::default());
         }
+        run.recovered_at.set(Some(exec::now()));
         run.remote.borrow_mut().on_recovery(&old);
         let mut inventories = Vec::new();
         for node in survivors {
