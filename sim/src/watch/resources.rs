@@ -54,7 +54,7 @@ impl Limits {
             usage: Usage {
                 connections: 8 * clients,
                 requests: 8 * clients + 4 * batches,
-                metadata_waiters: 40,
+                metadata_waiters: 20 + 2 * clients,
             },
             views: 20,
             files: 20 * partitions,
