@@ -75,6 +75,17 @@ pub(crate) async fn raise_small_segments(run: &Rc<Run>, count_max: usize) -> boo
     !topics.is_empty()
 }
 
+/// Restores the broker's own limit on one read of a packed segment. With a drawn one, a follower gets
+/// one batch per fetch, which can be less than the producers write. Returns whether one was drawn.
+pub(crate) fn raise_small_packed_reads(run: &Run) -> bool {
+    let mut knobs = run.plan.knobs();
+    let was_drawn = knobs.remove("log.packed.read.bytes").is_some();
+    if was_drawn {
+        highwater_types::override_knobs(knobs);
+    }
+    was_drawn
+}
+
 impl Configurer {
     pub(crate) fn new(run: Rc<Run>, name: &'static str) -> Self {
         Self {
