@@ -80,10 +80,12 @@ impl Member {
         let successor = (group.ownerships.borrow()).successor(holding.partition, holding.index);
         // A downgrade changes the generation of a classic member without a rebalance.
         let knows_epoch = !self.client.is_classic || group.plan.is_basic_classic();
-        if group.generations.borrow().keys().next_back()
-            > Some(&(group.run.coordinator_losses.get(), holding.epoch))
-        {
+        let loss_count = group.run.coordinator_losses.get();
+        if group.generations.borrow().keys().next_back() > Some(&(loss_count, holding.epoch)) {
             Sender::Fenced
+        } else if successor.is_some() && loss_count > 0 {
+            // A restored group may be in the generation in which this member was the owner.
+            Sender::Unknown
         } else if successor.is_some() {
             Sender::FormerOwner
         } else if knows_epoch && holding.epoch == self.client.epoch {
