@@ -220,10 +220,13 @@ fn is_overdue(evidence: &CheckInput<'_>, connection: &Connection, published: Dur
     // After a fault, the cluster must recover, the keep alive expire, and the delay pass.
     let delay = delay_max(history, connection);
     let length = RECOVERY_TIME + 2 * KEEP_ALIVE + delay + commit_time;
+    // Each new coordinator may start the delay again, also after a planned leader change.
+    let moves = &history.mqtt().coordinator_changes;
     let has_waited = connection.accepted.is_some()
-        && connection
-            .end
-            .is_some_and(|(_, ended)| faults.has_pause(ended + length..published, length));
+        && connection.end.is_some_and(|(_, ended)| {
+            faults.has_pause(ended + length..published, length)
+                && (delay.is_zero() || moves.has_pause(ended + length..published, length))
+        });
     // A higher `min.insync.replicas` can block the partition without any fault.
     !OperatorsPlan::has(evidence.plan, operators::ALTER_MIN_ISR) && (is_late || has_waited)
 }
