@@ -7,7 +7,7 @@ use highwater_protocol_peer::{
     PeerRejection, RecordVerification, TakeOverStore, VerifyBackup,
 };
 use highwater_runtime::ObjectErrorKind;
-use highwater_types::{BackupState, VerifyCursor, VerifyStep};
+use highwater_types::{BackupState, Verification, VerifyCursor, VerifyStep};
 
 use super::Backups;
 use super::token::TokenKeeper;
@@ -38,8 +38,7 @@ impl Backups {
             })
         });
         handlers.add(self, async |this, _, request: RecordVerification| {
-            let recorded = this.ctx.metadata.record_verification(request.verification);
-            recorded.await.map_err(commit_rejection)
+            Ok(this.record_verification(request.verification).await?)
         });
         handlers.add(self, async |this, from, request: CreateBackup| {
             let create = async {
@@ -81,6 +80,25 @@ impl Backups {
             store = self.catalog().await?.store_of(id).cloned().unwrap_or(store);
         }
         self.verifier.step_for_client(&store, id, cursor).await
+    }
+
+    /// Commits the result of a verification, unless its backup was deleted on purpose. Only the
+    /// controller can tell, because the metadata of the verifying broker may be out of date.
+    async fn record_verification(&self, verification: Verification) -> Result<(), RemoteError> {
+        let (metadata, id) = (&self.ctx.metadata, verification.backup);
+        let is_listed = self.catalog().await?.store_of(id).is_some();
+        if !metadata.is_still_controller().await {
+            return Err(PeerRejection::NotController(metadata.controller()).into());
+        }
+        // The cluster never deletes the summary of a backup that the metadata has as the newest.
+        let newest = metadata.state().backups().last.as_ref().map(|last| last.id);
+        if !is_listed && newest != Some(id) {
+            self.ctx.runtime.mark("backup.verified-after-deletion");
+            return Ok(());
+        }
+        self.ctx.runtime.mark("backup.verified");
+        let recorded = metadata.record_verification(verification).await;
+        Ok(recorded.map_err(commit_rejection)?)
     }
 
     fn status(&self) -> BackupStatus {

@@ -82,7 +82,7 @@ impl Verifier {
                     .step(&store, &mut found, cursor)
                     .await
                     .map(|step| next = step.next),
-                None => match self.record(&store, found.clone()).await {
+                None => match self.record(found.clone()).await {
                     Ok(()) => break,
                     failed => failed,
                 },
@@ -131,7 +131,7 @@ impl Verifier {
                     .as_ref()
                     .map(|last| last.id);
                 if (newest == Some(backup) || !found.damage.is_empty() && backup < FIRST_SALVAGE_ID)
-                    && let Err(error) = self.record(store, found).await
+                    && let Err(error) = self.record(found).await
                 {
                     self.store.report(Activity::Verification, error);
                 }
@@ -159,29 +159,11 @@ impl Verifier {
         Ok(step)
     }
 
-    async fn record(
-        &self,
-        store: &ClusterStore,
-        mut verification: Verification,
-    ) -> Result<(), RemoteError> {
+    async fn record(&self, mut verification: Verification) -> Result<(), RemoteError> {
         let ctx = &self.ctx;
-        let id = verification.backup;
-        let is_listed = store.backup_ids().await?.contains(&id);
-        let state = ctx.metadata.state();
-        // The cluster never deletes the summary of a backup that the metadata has as the newest.
-        let is_deleted = !is_listed
-            && state
-                .backups()
-                .last
-                .as_ref()
-                .is_none_or(|last| last.id != id);
-        if is_deleted {
-            return Ok(());
-        }
         if verification.damage.is_empty() {
-            info!(ctx.runtime, "backup {id} is intact");
+            info!(ctx.runtime, "backup {} is intact", verification.backup);
         }
-        ctx.runtime.mark("backup.verified");
         verification.at_ms = ctx.runtime.wall_ms();
         let recorded = self
             .client
