@@ -13,9 +13,7 @@ use highwater_timeline::Recorder;
 use highwater_timeline::text::joined;
 
 use crate::client::admin::create_planned_topics;
-use crate::client::configurer::{
-    raise_low_throttles, raise_small_packed_reads, raise_small_segments,
-};
+use crate::client::configurer::{raise_replication_limits, raise_small_segments};
 use crate::client::{finals, probe};
 use crate::cluster::runtime::Marks;
 use crate::cluster::{CLIENTS, FaultCounts, Node, SimCluster};
@@ -469,11 +467,7 @@ async fn heal(run: &Rc<Run>) -> Result<(), Failure> {
         }
         probed?;
         let mut recovered = converge::await_full_isr(run).await;
-        if recovered.is_err()
-            && (raise_low_throttles(run).await
-                | raise_small_segments(run, MANY_SEGMENTS).await
-                | raise_small_packed_reads(run))
-        {
+        if recovered.is_err() && raise_replication_limits(run, MANY_SEGMENTS).await {
             recovered = converge::await_full_isr(run).await;
         }
         recovered?;

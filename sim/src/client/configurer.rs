@@ -30,9 +30,17 @@ pub(crate) struct Configurer {
     added_partition_count: usize,
 }
 
+/// Raises every drawn limit with which a follower may never catch up. `segment_count_max` is as for
+/// [`raise_small_segments`]. Returns whether there were any.
+pub(crate) async fn raise_replication_limits(run: &Rc<Run>, segment_count_max: usize) -> bool {
+    raise_low_throttles(run).await
+        | raise_small_segments(run, segment_count_max).await
+        | raise_small_packed_reads(run)
+}
+
 /// Raises the replication throttles with which a follower may never catch up, as an operator must.
 /// Returns whether there were any.
-pub(crate) async fn raise_low_throttles(run: &Rc<Run>) -> bool {
+async fn raise_low_throttles(run: &Rc<Run>) -> bool {
     let mut low = Vec::new();
     for (node, broker) in run.cluster.brokers() {
         let quotas = &broker.settings().quotas;
@@ -77,7 +85,7 @@ pub(crate) async fn raise_small_segments(run: &Rc<Run>, count_max: usize) -> boo
 
 /// Restores the broker's own limit on one read of a packed segment. With a drawn one, a follower gets
 /// one batch per fetch, which can be less than the producers write. Returns whether one was drawn.
-pub(crate) fn raise_small_packed_reads(run: &Run) -> bool {
+fn raise_small_packed_reads(run: &Run) -> bool {
     let mut knobs = run.plan.knobs();
     let was_drawn = knobs.remove("log.packed.read.bytes").is_some();
     if was_drawn {

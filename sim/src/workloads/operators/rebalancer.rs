@@ -15,7 +15,7 @@ use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_types::BrokerId;
 
 use self::check::RebalanceChecker;
-use crate::client::configurer::{raise_low_throttles, raise_small_segments};
+use crate::client::configurer::raise_replication_limits;
 use crate::client::private_api;
 use crate::cluster::{Damage, Scope, id_of};
 use crate::history::Failure;
@@ -123,8 +123,7 @@ impl Operator {
         while run.phase.get() == Phase::Faults {
             exec::sleep(Duration::from_millis(200)).await;
             if exec::now() >= slow_at {
-                raise_low_throttles(&run).await;
-                raise_small_segments(&run, MANY_SEGMENTS).await;
+                raise_replication_limits(&run, MANY_SEGMENTS).await;
                 slow_at = exec::now() + SLOW_AFTER;
             }
             let Some(state) = run.cluster.latest_metadata() else {
