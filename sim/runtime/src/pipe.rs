@@ -296,7 +296,8 @@ impl SimWriter {
     /// Waits for room in the window; returns how many bytes fit.
     fn poll_room(&self, cx: &mut Context<'_>) -> Poll<Result<usize, NetError>> {
         let mut pipe = self.end.out.lock();
-        let is_unread = pipe.reader_closed && !pipe.acks_held;
+        // A send on a half-open connection must cause the reset, or reads would never fail.
+        let is_unread = pipe.reader_closed && !pipe.acks_held && !pipe.half_open;
         if pipe.reset || pipe.fin || is_unread {
             return Poll::Ready(Err(NetError::Closed));
         }

@@ -132,3 +132,21 @@ fn a_half_open_connection_is_reset_by_the_next_send() {
         assert_eq!(told, Some(Err(NetError::Closed)));
     });
 }
+
+#[test]
+fn a_half_open_connection_is_reset_even_if_the_next_process_was_killed() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let net = runtime.sim_net();
+        net.set_faults(|faults| faults.half_open = true);
+        let ((mut near_in, mut near_out), far) = pair(net).await;
+        net.power_off();
+        drop(far);
+        net.power_on();
+        net.kill();
+        assert_eq!(read(&runtime, &mut near_in).await, None, "no reset yet");
+        write(&mut near_out, b"anybody there?").await;
+        let told = read(&runtime, &mut near_in).await;
+        assert_eq!(told, Some(Err(NetError::Closed)));
+    });
+}
