@@ -6,7 +6,7 @@ mod judged;
 pub(crate) mod limits;
 mod losses;
 pub(crate) mod qos2_traps;
-mod retention;
+pub(crate) mod retention;
 pub(crate) mod store;
 mod topics;
 mod workload;

@@ -21,7 +21,7 @@ use crate::exec::VirtualTime;
 use crate::history::Failure;
 use crate::mutant::Mutant;
 use crate::plan::{MarkHit, Plan};
-use crate::run::{CheckInput, Judged, Phase, Run, Workload};
+use crate::run::{CheckInput, Judged, Phase, Run, Workload, retention};
 use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
 use crate::watch::converge;
 use crate::{exec, nemesis, watch, workloads};
@@ -301,7 +301,9 @@ fn build_cluster(
     };
     let nodes: Vec<Node> = (1..=plan.brokers).map(node).collect();
     let world = Rc::new(SimCluster::new(&plan, nodes, net, trace, marks));
-    Run::new(plan, workloads, world, trace.clone(), marks.clone(), other)
+    let run = Run::new(plan, workloads, world, trace.clone(), marks.clone(), other);
+    retention::track_tier_ends(&run);
+    run
 }
 
 async fn simulate(plan: Plan, trace: Trace, marks: Marks) -> Outcome {

@@ -2,6 +2,7 @@
 //! request, by `retention.bytes` or by `retention.ms`. Source: KIP-107, KAFKA-5634.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_types::TopicIdPartition;
@@ -44,6 +45,38 @@ struct Deletable {
     unanswered: u32,
     /// The number of advances that an unclean election of a log without its head has caused.
     head_losses: u64,
+}
+
+/// Tracks the end of each tier of a topic whose tiering will be turned off. That clears the tier, and an
+/// upload can commit just before, so the periodic checks could miss its last end. Call it before any
+/// task is spawned.
+pub(crate) fn track_tier_ends(run: &Rc<Run>) {
+    let partitions = run.plan.partitions();
+    let partitions: Vec<_> = (partitions.filter(|it| run.plan.disables_tiering(it.topic)))
+        .map(|it| (it, it.topic_name()))
+        .collect();
+    if partitions.is_empty() {
+        return;
+    }
+    let run = Rc::downgrade(run);
+    exec::after_each_step(move || {
+        let Some(run) = run.upgrade() else {
+            return;
+        };
+        for (_, broker) in run.cluster.brokers() {
+            let state = broker.metadata().state();
+            for (partition, name) in &partitions {
+                if let Some(topic) = state.topic(name)
+                    && let Some(tier) =
+                        state.tier(TopicIdPartition::new(topic.id, partition.partition as u32))
+                {
+                    let mut retention = run.retention.borrow_mut();
+                    let deletable = retention.0.entry(*partition).or_default();
+                    deletable.tier_end = deletable.tier_end.max(tier.log.end.wire());
+                }
+            }
+        }
+    });
 }
 
 impl Retention {
@@ -97,14 +130,9 @@ impl Retention {
         if run.plan.disables_tiering(partition.topic)
             && let Some(state) = run.cluster.latest_metadata()
             && let Some(topic) = state.topic(&partition.topic_name())
+            && !topic.is_tiered()
         {
-            let tier = state.tier(TopicIdPartition::new(topic.id, partition.partition as u32));
-            deletable.tier_end = deletable
-                .tier_end
-                .max(tier.map_or(0, |it| it.log.end.wire()));
-            if !topic.is_tiered() {
-                deletable.start_max = deletable.start_max.max(deletable.tier_end);
-            }
+            deletable.start_max = deletable.start_max.max(deletable.tier_end);
         }
         // Followers adopt their leader's log start offset.
         let mut highest = (0, 0, 0);
