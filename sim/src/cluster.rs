@@ -293,6 +293,11 @@ impl SimCluster {
         Some(self.replica(node, partition)?.offsets().start.wire())
     }
 
+    /// The log end offset of `partition` on broker `node`, if it is up.
+    pub fn log_end(&self, node: u8, partition: TopicPartition) -> Option<i64> {
+        Some(self.replica(node, partition)?.offsets().end.wire())
+    }
+
     /// Whether broker `node` has `offset` of `partition` only in the object store.
     pub fn is_only_tiered(&self, node: u8, partition: TopicPartition, offset: i64) -> bool {
         (self.log_start(node, partition)..self.local_start(node, partition)).contains(&Some(offset))

@@ -24,6 +24,9 @@ pub enum Exemption {
     UnverifiableLog,
     /// An ISR member lacks records after a failed fsync, and has not left the ISR yet.
     FailedFsyncInIsr,
+    /// A partition accepts no write, because a replica that it needs for `min.insync.replicas` has
+    /// lost committed records and is still copying them.
+    ReplicaCopying,
     /// The log start offset advanced after a DeleteRecords request with offset -1 that got no
     /// response.
     UnansweredDeleteRecords,
@@ -161,6 +164,7 @@ impl Exemption {
             Self::UncleanElection => "unclean-election",
             Self::UnverifiableLog => "unverifiable-log",
             Self::FailedFsyncInIsr => "failed-fsync-in-isr",
+            Self::ReplicaCopying => "replica-copying",
             Self::UnansweredDeleteRecords => "unanswered-delete-records",
             Self::DeletedAgeUnknown => "deleted-age-unknown",
             Self::DuplicatedProduce => "duplicated-produce",

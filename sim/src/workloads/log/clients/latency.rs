@@ -15,6 +15,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use rand_chacha::rand_core::RngCore;
 
+use crate::client::probe::Copies;
 use crate::client::request::{FetchPosition, fetch_request};
 use crate::client::route::Router;
 use crate::client::{Acks, Producer};
@@ -53,6 +54,7 @@ struct LatencyProbe {
     last_success: Option<Duration>,
     /// The partition epoch at that time.
     epoch: Option<u32>,
+    copies: Copies,
 }
 
 /// One write, and the Fetch that waited for it.
@@ -79,6 +81,7 @@ pub(crate) async fn run(run: Rc<Run>) {
         sent_count: 0,
         last_success: None,
         epoch: None,
+        copies: Copies::default(),
     };
     while probe.run.phase.get() == Phase::Faults {
         if let Err(failure) = probe.round().await {
@@ -106,10 +109,14 @@ impl LatencyProbe {
         {
             self.judge_with_slow_disk(node, measured)?;
         }
+        if self.last_success == previous_success {
+            self.copies.observe(&run, partition);
+        }
         let last_fault = run.faults.last_active(&run.cluster, |_| true);
         if let Some(last_fault) = last_fault
             && self.last_success < Some(last_fault)
             && exec::now() > last_fault + RECOVERY_LIMIT
+            && !self.copies.excuse(&run)
         {
             let property = "progress: a partition accepts writes again between faults";
             let what = format!("{partition}: no write for {RECOVERY_LIMIT:?} after the last fault");
