@@ -17,7 +17,7 @@ use super::handshake::{state_qos, subscription_options};
 use crate::connection::Connection;
 use crate::delivery::queue::RetainedScan;
 use crate::frontend::Hub;
-use crate::mapping::offsets::StartOffsets;
+use crate::mapping::offsets::{OffsetRanges, StartOffsets};
 use crate::mapping::topics;
 use crate::session::Subscription;
 use crate::session::resync::{Phase, Resync};
@@ -58,11 +58,30 @@ impl ResyncTask<'_> {
         self.state().phase = Phase::Sending;
         self.until(|| self.has_forwarded(&backlog_ends)).await;
         if bridge.resends_retained {
-            self.start_scans();
+            let unsent = self.unsent();
+            self.state().take_deleted(&unsent);
+            self.start_scans(&unsent, None);
         }
-        let queue = &self.connection.subscriber.queue;
-        self.until(|| queue.borrow().scans().next().is_none()).await;
+        self.await_scans().await;
         self.state().finish();
+    }
+
+    /// Sends the retained messages whose records retention deletes before the bridge reads them.
+    /// Poll it after [`ResyncTask::run`], and before the connection's driver. Never completes.
+    pub(super) async fn send_deleted(&self) {
+        loop {
+            self.hub.runtime().sleep(interval::TICK).await;
+            if !self.state().has_deleted() {
+                continue;
+            }
+            let unsent = self.unsent();
+            let deleted = self.state().take_deleted(&unsent);
+            if self.bridge.resends_retained && !deleted.is_empty() {
+                self.hub.runtime().mark("mqtt.bridge-scans-deleted");
+                self.start_scans(&unsent, Some(&Rc::new(deleted)));
+                self.await_scans().await;
+            }
+        }
     }
 
     fn request_copies(&self) {
@@ -98,22 +117,28 @@ impl ResyncTask<'_> {
         }));
     }
 
-    /// Reads the local retained messages, except those that are still to be sent as live ones.
-    fn start_scans(&self) {
+    /// Reads the local retained messages, except those that are still to be sent as live ones. For
+    /// `only`, see [`RetainedScan::only`].
+    fn start_scans(&self, unsent: &StartOffsets, only: Option<&Rc<OffsetRanges>>) {
         plant!("bridge-skips-retained" => return);
         let subscriber = &self.connection.subscriber;
-        let unsent = self.unsent();
         for (filter, live) in subscriber.subscriptions().iter() {
             let mut subscription = Subscription::clone(live);
             // A remote broker that has lost its state also needs the values of its own clients.
-            subscription.options.no_local = false;
+            subscription.options.no_local &= only.is_some();
             subscriber.queue.borrow_mut().push_scan(RetainedScan {
                 filter: filter.to_owned(),
                 after: String::new(),
                 subscription: Rc::new(subscription),
-                starts: Rc::new(live.starts.raised(&unsent)),
+                starts: Rc::new(live.starts.raised(unsent)),
+                only: only.cloned(),
             });
         }
+    }
+
+    async fn await_scans(&self) {
+        let queue = &self.connection.subscriber.queue;
+        self.until(|| queue.borrow().scans().next().is_none()).await;
     }
 
     /// Whether the remote broker has acknowledged the records below `ends`.

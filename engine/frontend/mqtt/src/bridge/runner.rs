@@ -299,7 +299,7 @@ impl BridgeRunner {
             select_biased(
                 async {
                     resync.run().await;
-                    self.await_first_address().await;
+                    select_biased(self.await_first_address(), resync.send_deleted()).await;
                 },
                 self.while_running(|| report(true) && !self.is_user_deleted()),
             ),

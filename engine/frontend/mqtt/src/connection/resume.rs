@@ -201,6 +201,7 @@ impl Connection {
                     after,
                     subscription,
                     starts,
+                    only: None,
                 });
             }
         }
@@ -280,6 +281,7 @@ impl Connection {
                     after: String::new(),
                     subscription,
                     starts: Rc::clone(&tails),
+                    only: None,
                 });
             }
             self.sys.resumed(&filter);

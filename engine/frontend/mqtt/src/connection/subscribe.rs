@@ -276,6 +276,7 @@ impl Connection {
                 after: String::new(),
                 subscription: Rc::new(Subscription::of_log((it.options, None), &starts)),
                 starts: Rc::clone(&starts),
+                only: None,
             };
             let hub = &self.hub.delivery;
             (!hub
@@ -383,6 +384,7 @@ impl Connection {
                 after: String::new(),
                 subscription,
                 starts: Rc::clone(starts),
+                only: None,
             });
         }
         hub.levels.update(subscriber);

@@ -10,7 +10,7 @@ use super::memory::{DeliveryMemory, Reservation};
 use super::message_set::MessageSet;
 use super::references::References;
 use crate::filter::{filter_cost, is_presence};
-use crate::mapping::offsets::StartOffsets;
+use crate::mapping::offsets::{OffsetRanges, StartOffsets};
 use crate::session::{Reference, Subscription, Subscriptions};
 
 /// How one message of a set is sent to one session.
@@ -89,9 +89,19 @@ pub(crate) struct RetainedScan {
     pub(crate) subscription: Rc<Subscription>,
     /// The offsets of this SUBSCRIBE. A replaced subscription keeps its earlier ones.
     pub(crate) starts: Rc<StartOffsets>,
+    /// Limits the scan to the messages that were published at these offsets. It is not stored: only
+    /// bridges use it, and they drop their scans when they resume.
+    pub(crate) only: Option<Rc<OffsetRanges>>,
 }
 
 impl RetainedScan {
+    /// Whether the scan includes a message that was published at `offset` of `partition`.
+    pub(crate) fn includes(&self, partition: TopicIdPartition, offset: Offset) -> bool {
+        self.only.as_ref().is_none_or(|ranges| {
+            (ranges.iter()).any(|(key, range)| *key == partition && range.contains(&offset))
+        })
+    }
+
     /// Whether the scan's filter was not unsubscribed.
     pub(crate) fn is_subscribed(&self, subscriptions: &Subscriptions) -> bool {
         let current = subscriptions.get(self.filter.as_str());

@@ -20,7 +20,7 @@ use super::dispatch::{Reader, dispatch};
 use super::match_budget::MatchBudget;
 use super::memory::SHARED_PAYLOAD_BYTES_MIN;
 use super::trie::{Owner, Scope};
-use super::{DeliveryHub, presence};
+use super::{DeliveryHub, Subscriber, presence};
 use crate::context::{MqttContext, stats};
 use crate::mapping::source::{self, RecordMapper};
 
@@ -155,7 +155,7 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
                 report_deleted(&hub.ctx, (partition, from, start), None);
                 for subscriber in hub.subscribers.borrow().values() {
-                    presence::on_deleted(&hub, subscriber, partition, start);
+                    on_deleted(&hub, subscriber, (partition, from, start));
                 }
                 position.set(start);
             }
@@ -238,6 +238,17 @@ pub(crate) fn deliver<'a>(
     let dispatched = dispatch((partition, messages), search, reader, hub);
     stats::add(&hub.ctx.stats.dropped_headers, dispatched.dropped_headers);
     dispatched.stopped_at.unwrap_or(end)
+}
+
+/// Called when `subscriber` skips the deleted offsets `[from, start)`.
+pub(super) fn on_deleted(
+    hub: &DeliveryHub,
+    subscriber: &Subscriber,
+    (partition, from, start): (TopicIdPartition, Offset, Offset),
+) {
+    presence::on_deleted(hub, subscriber, partition, start);
+    let mut session = subscriber.session.borrow_mut();
+    session.on_deleted(partition, from..start);
 }
 
 /// Reports that the offsets `[from, start)` were deleted before `reader` read them: a client id, a

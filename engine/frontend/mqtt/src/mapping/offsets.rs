@@ -1,8 +1,13 @@
-//! One offset for each of a set of partitions.
+//! Offsets in a set of partitions.
+
+use std::ops::Range;
 
 use highwater_types::{Offset, TopicIdPartition};
 
 use crate::sorted_map::SortedMap;
+
+/// Ranges of offsets, each with its partition.
+pub(crate) type OffsetRanges = Vec<(TopicIdPartition, Range<Offset>)>;
 
 /// The offsets from which records are read, sorted by partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

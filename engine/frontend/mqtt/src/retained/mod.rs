@@ -242,7 +242,8 @@ pub(crate) async fn read_page(
         // The check before the write knows only the topic that the name maps to now.
         if let Some(format::RetainedRecord::Set(name, source)) =
             format::RetainedRecord::decode(&frame)
-            && !subscriber.may_receive(&hub.acls, name, source.partition.topic)
+            && !(scan.includes(source.partition, source.offset)
+                && subscriber.may_receive(&hub.acls, name, source.partition.topic))
         {
             continue;
         }

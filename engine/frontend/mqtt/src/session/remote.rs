@@ -1,8 +1,11 @@
 //! What differs when the peer is another broker, to which this side has connected as a bridge.
 
+use std::ops::Range;
+
 use bytes::BytesMut;
 use highwater_metadata::bridges::BridgeTopic;
 use highwater_protocol_mqtt::{Packet, Properties, Publish, QoS, ReasonCode, topic};
+use highwater_types::{Offset, TopicIdPartition};
 
 use super::Session;
 use super::responses::Response;
@@ -32,6 +35,13 @@ impl Session {
     /// The state of a connected bridge.
     pub(crate) fn remote(&mut self) -> &mut Remote {
         self.remote.as_mut().expect("the bridge is connected")
+    }
+
+    /// Tells a connected bridge that `offsets` were deleted before it read them.
+    pub(crate) fn on_deleted(&mut self, partition: TopicIdPartition, offsets: Range<Offset>) {
+        if let Some(remote) = &mut self.remote {
+            remote.resync.add_deleted(partition, offsets);
+        }
     }
 
     /// Queues the PINGREQ of a bridge, and returns its number.

@@ -7,13 +7,14 @@
 //! Nothing here is stored: each connection starts again. The design is in ADR 24.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 
 use highwater_protocol_mqtt::{Publish, QoS};
-use highwater_types::TopicIdPartition;
+use highwater_types::{Offset, TopicIdPartition};
 
 use crate::mapping::checksum;
-use crate::mapping::offsets::StartOffsets;
+use crate::mapping::offsets::{OffsetRanges, StartOffsets};
 
 /// About what the entries of a name take in memory, without its text.
 const NAME_BYTES: usize = 96;
@@ -39,6 +40,8 @@ pub(crate) struct Resync {
     compared: BTreeSet<Box<str>>,
     /// What the comparison has decided for the message at the start of the input.
     next_action: Option<Action>,
+    /// The offsets that were deleted before the bridge read them, until a scan covers them.
+    deleted: OffsetRanges,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -147,6 +150,29 @@ impl Resync {
         }
         self.free_len = self.free_len.saturating_sub(NAME_BYTES + 2 * name.len());
         self.free_len > 0
+    }
+
+    /// Records that `offsets` were deleted before the bridge read them.
+    pub(super) fn add_deleted(&mut self, partition: TopicIdPartition, offsets: Range<Offset>) {
+        match self.deleted.iter_mut().rfind(|it| it.0 == partition) {
+            Some((_, last)) if last.start <= offsets.end && offsets.start <= last.end => {
+                *last = last.start.min(offsets.start)..last.end.max(offsets.end);
+            }
+            _ => self.deleted.push((partition, offsets)),
+        }
+    }
+
+    pub(crate) fn has_deleted(&self) -> bool {
+        !self.deleted.is_empty()
+    }
+
+    /// Removes and returns the deleted offsets below `unsent`, which a scan can cover now.
+    pub(crate) fn take_deleted(&mut self, unsent: &StartOffsets) -> OffsetRanges {
+        self.deleted
+            .extract_if(.., |(partition, offsets)| {
+                unsent.get(*partition).is_none_or(|it| offsets.end <= it)
+            })
+            .collect()
     }
 
     /// Frees the names, and tracks no more.

@@ -16,8 +16,8 @@ use highwater_types::{Offset, TopicIdPartition, plant};
 
 use super::dispatch::Reader;
 use super::match_budget::MatchBudget;
-use super::tailer::{deliver, report_deleted};
-use super::{DeliveryHub, Subscriber, filtered, presence};
+use super::tailer::{deliver, on_deleted, report_deleted};
+use super::{DeliveryHub, Subscriber, filtered};
 use crate::filter::topic_filter;
 
 pub(crate) use blocks::BlockCache;
@@ -123,7 +123,7 @@ fn skip_to(
             Some(&subscriber.client_id),
         );
         set_cursor(subscriber, partition, start, tail);
-        presence::on_deleted(hub, subscriber, partition, start);
+        on_deleted(hub, subscriber, (partition, from, start));
     }
 }
 
