@@ -35,7 +35,7 @@ pub(crate) struct Configurer {
 pub(crate) async fn raise_replication_limits(run: &Rc<Run>, segment_count_max: usize) -> bool {
     raise_low_throttles(run).await
         | raise_small_segments(run, segment_count_max).await
-        | raise_small_packed_reads(run)
+        | raise_packing_knobs(run)
 }
 
 /// Raises the replication throttles with which a follower may never catch up, as an operator must.
@@ -83,11 +83,18 @@ pub(crate) async fn raise_small_segments(run: &Rc<Run>, count_max: usize) -> boo
     !topics.is_empty()
 }
 
-/// Restores the broker's own limit on one read of a packed segment. With a drawn one, a follower gets
-/// one batch per fetch, which can be less than the producers write. Returns whether one was drawn.
-fn raise_small_packed_reads(run: &Run) -> bool {
+/// Restores the broker's own sizes for the steps in which it packs a segment and reads a packed one.
+/// With drawn ones, a follower copies a few batches at a time, which can be less than the producers
+/// write. Returns whether any was drawn.
+fn raise_packing_knobs(run: &Run) -> bool {
+    const NAMES: [&str; 3] = [
+        "log.cleaner.read.bytes",
+        "log.pack.block.bytes",
+        "log.packed.read.bytes",
+    ];
     let mut knobs = run.plan.knobs();
-    let was_drawn = knobs.remove("log.packed.read.bytes").is_some();
+    let was_drawn = NAMES.iter().any(|name| knobs.contains_key(name));
+    knobs.retain(|name, _| !NAMES.contains(name));
     if was_drawn {
         highwater_types::override_knobs(knobs);
     }
