@@ -30,6 +30,10 @@ const OBSERVE_INTERVAL: Duration = Duration::from_millis(20);
 /// The time after the faults for the running rebalance and a last one.
 const FINISH_LIMIT: Duration = Duration::from_secs(90);
 
+/// How often that time starts again while moves complete. They may run one at a time, and the logs keep
+/// growing.
+const FINISH_RESTARTS_MAX: u32 = 2;
+
 /// How long the operator waits before it looks for settings that keep a new replica from catching up.
 const SLOW_AFTER: Duration = Duration::from_secs(5);
 /// About 20 rolls a second in that time.
@@ -78,14 +82,23 @@ pub(crate) async fn run(run: Rc<Run>) {
 pub(crate) async fn await_end(run: &Run) -> Result<(), Failure> {
     let kinds = [super::REBALANCER, super::DECOMMISSIONER];
     let is_busy = || kinds.iter().any(|it| run.busy.borrow().contains(*it));
-    exec::wait(FINISH_LIMIT, || {
-        (is_busy() && run.first_violation().is_none()).then_some(())
-    })
-    .await;
+    let progress = || {
+        let state = run.cluster.latest_metadata()?;
+        state.rebalance().map(|it| (it.id, it.done.moves))
+    };
+    let began = exec::now();
+    for _ in 0..=FINISH_RESTARTS_MAX {
+        let before = progress();
+        let is_running = || (is_busy() && run.first_violation().is_none()).then_some(());
+        if exec::wait(FINISH_LIMIT, is_running).await.is_none() || progress() == before {
+            break;
+        }
+    }
     if !is_busy() {
         return Ok(());
     }
-    let what = format!("the rebalance is still running {FINISH_LIMIT:?} after the last fault");
+    let waited = exec::now() - began;
+    let what = format!("the rebalance is still running {waited:.0?} after the last fault");
     let stuck = Failure::liveness("rebalance: it finishes after the faults end", what);
     Err(run.first_violation().unwrap_or(stuck))
 }
