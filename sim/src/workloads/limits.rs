@@ -167,6 +167,8 @@ impl Limit {
                             .charge(&Principal::anonymous(), bytes)
                     });
             }
+            // Now, because a broker may close a connection before the next periodic observation.
+            run.observe_limits();
             exec::sleep(POLL_INTERVAL).await;
         }
         run.observe_limits();
