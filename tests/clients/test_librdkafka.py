@@ -104,7 +104,8 @@ def run_number(suite, number, protocol, own, client):
                    "LD_LIBRARY_PATH": f"{suite}/src:{suite}/src-cpp"}
     with open(own / "test.log", "wb") as log:
         try:
-            subprocess.run([suite / "tests/test-runner", "-p1"], cwd=suite / "tests", env=environment, stdout=log,
+            # -L skips the local tests, which can have the same number as one that uses our brokers.
+            subprocess.run([suite / "tests/test-runner", "-p1", "-L"], cwd=suite / "tests", env=environment, stdout=log,
                            stderr=log, timeout=1800, check=False)
         except subprocess.TimeoutExpired:
             pass
