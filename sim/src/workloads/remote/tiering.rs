@@ -2,6 +2,7 @@
 //!
 //! `run/retention.rs` checks that only the latter deletes records, and only those that were tiered.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ const ENABLE: &str = "remote.storage.enable";
 pub(super) async fn run(run: Rc<Run>, at: Duration) {
     let mut route = Router::new(&run, NAME);
     let topic = topic_name(0);
+    let restores = Cell::new(run.cluster.restores());
     let mut set = async |key, value: Option<&str>, expected: Option<ResponseError>| {
         while run.phase.get() != Phase::Done {
             run.observe_logs();
@@ -34,7 +36,12 @@ pub(super) async fn run(run: Rc<Run>, at: Duration) {
                         value.unwrap_or_default()
                     );
                     run.log(NAME, what.clone());
-                    if ResponseError::try_from_code(code) != expected {
+                    let error = ResponseError::try_from_code(code);
+                    // A restore may have undone the confirmation.
+                    let is_unconfirmed = key == ENABLE
+                        && error == Some(ResponseError::InvalidConfig)
+                        && restores.get() != run.cluster.restores();
+                    if error != expected && !is_unconfirmed {
                         let property = "tiering settings: only an unconfirmed deletion is rejected";
                         run.fail(Failure::safety(property, what));
                     }
@@ -50,8 +57,14 @@ pub(super) async fn run(run: Rc<Run>, at: Duration) {
     set(COPY_DISABLE, Some("true"), None).await;
     exec::sleep(pick_ms(&mut stream(run.plan.seed, NAME), 50, 3_000)).await;
     if run.plan.disables_tiering(0) {
-        set("remote.log.delete.on.disable", Some("true"), None).await;
-        set(ENABLE, Some("false"), None).await;
+        loop {
+            restores.set(run.cluster.restores());
+            set("remote.log.delete.on.disable", Some("true"), None).await;
+            set(ENABLE, Some("false"), None).await;
+            if restores.get() == run.cluster.restores() {
+                break;
+            }
+        }
         run.marks.add("workload.tiering-disabled");
     } else {
         set(COPY_DISABLE, None, None).await;
