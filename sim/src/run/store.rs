@@ -50,6 +50,8 @@ pub(crate) struct StoreWatch {
     tiers: BTreeMap<TopicIdPartition, RemoteLog>,
     /// The ends of the tiers before a cluster recovery, and the recovery count then, until the takeover.
     before_recovery: Option<(BTreeMap<TopicIdPartition, Offset>, u32)>,
+    /// Those of these partitions that the recovered cluster has had with tiering enabled.
+    tiered_since_recovery: BTreeSet<TopicIdPartition>,
     committed: Watermarks,
     /// The watermarks from just before each backup began, by its id less one.
     before_backups: Vec<Watermarks>,
@@ -64,11 +66,12 @@ impl StoreWatch {
     pub fn on_recovery(&mut self, old: &MetadataState) {
         let ends = old.tiers().map(|(key, it)| (key, it.log.end));
         self.before_recovery = Some((ends.collect(), old.recovery_id().count));
+        self.tiered_since_recovery.clear();
         self.tiers.clear();
     }
 
     /// Returns whether a recovered cluster has yet to take over the store. Once it has, every record that
-    /// was tiered must be in a tier or in a salvage backup.
+    /// was tiered must be in a tier or in a salvage backup, unless the operator has disabled tiering since.
     fn awaits_takeover(
         &mut self,
         store: &ClusterStore,
@@ -80,6 +83,15 @@ impl StoreWatch {
         if truth.recovery_id().count == *count {
             return Ok(true);
         }
+        // Disabling tiering deletes the tiered records. Survivors that never knew of tiering must keep them.
+        ends.retain(|key, _| match truth.topic_by_id(key.topic) {
+            Some(topic) if topic.is_tiered() => {
+                self.tiered_since_recovery.insert(*key);
+                true
+            }
+            Some(_) => !self.tiered_since_recovery.contains(key),
+            None => true,
+        });
         let stored = ready(store.tokens())
             .map_err(unreadable)?
             .pop()
