@@ -195,7 +195,11 @@ impl ClusterNemesis {
         nodes.iter().for_each(|node| restart(&self.run, node));
         for node in nodes {
             exec::wait(LIMIT, || (node.status() == Status::Starting).then_some(())).await;
-            if !matches!(node.status(), Status::Ended(why) if why.contains(reason)) {
+            // A broker with a bad disk may fail before it can tell which cluster it belongs to.
+            let has_bad_disk = self.run.cluster.has_bad_disk(node.number());
+            let is_expected =
+                |why: &str| why.contains(reason) || has_bad_disk && why.contains("cannot start");
+            if !matches!(node.status(), Status::Ended(why) if is_expected(&why)) {
                 return Err(Failure::safety(REJECTED, status_of(node)));
             }
             node.kill();
