@@ -217,6 +217,7 @@ impl Metadata {
                     .state()
                     .replace_topic_configs(name, configs, limits, default)?,
             };
+            let mut fences = Vec::new();
             if let (Some(old), MetadataRecord::TopicConfigured { changes, .. }) =
                 (draft.state().topic(name), &record)
             {
@@ -225,6 +226,10 @@ impl Metadata {
                 draft.state().check_client_settings(old, &new)?;
                 new.check_tiering(old.is_tiered(), layers)?;
                 budget.check_change(old, &new, layers)?;
+                let uploads = |topic| layers.topic_settings(topic).tiering.map(|it| it.uploads);
+                if (uploads(old), uploads(&new)) == (Some(true), Some(false)) {
+                    fences = draft.state().fence_uploads(old);
+                }
             }
             let acks_before_fsync = |draft: &Draft<'_>| {
                 let topic = draft.state().topic(name);
@@ -234,6 +239,7 @@ impl Metadata {
             };
             let acked_before_fsync = acks_before_fsync(draft);
             draft.add(record);
+            draft.add_all(fences);
             // `min.insync.replicas` affects the ELR.
             self.add_leader_and_isr_updates(draft, None);
             if acked_before_fsync && !acks_before_fsync(draft) {

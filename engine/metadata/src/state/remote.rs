@@ -240,6 +240,20 @@ impl MetadataState {
                 == sequence
     }
 
+    /// Returns the records that keep the uploads in progress from committing to the empty tiers of
+    /// `topic`, whose uploads are being stopped. Retention ignores such a tier from then on, so a late
+    /// upload could leave a gap before the local log.
+    #[must_use]
+    pub fn fence_uploads(&self, topic: &Topic) -> Vec<MetadataRecord> {
+        let keys = (0..topic.partitions.len() as u32).map(|it| TopicIdPartition::new(topic.id, it));
+        keys.filter_map(|partition| {
+            let mut tier = self.tier(partition).cloned().unwrap_or_default();
+            Arc::make_mut(&mut tier).sequence = tier.sequence.wrapping_add(1);
+            (tier.log.is_empty()).then_some(MetadataRecord::TierChanged { partition, tier })
+        })
+        .collect()
+    }
+
     /// Whether `writer` can no longer commit anything for `key`. This state must be recent enough to
     /// have had the partition.
     #[must_use]
