@@ -226,7 +226,12 @@ impl Metadata {
                 draft.state().check_client_settings(old, &new)?;
                 new.check_tiering(old.is_tiered(), layers)?;
                 budget.check_change(old, &new, layers)?;
-                let uploads = |topic| layers.topic_settings(topic).tiering.map(|it| it.uploads);
+                let uploads = |topic| {
+                    layers
+                        .topic_settings(topic)
+                        .tiering
+                        .map(|tiering| tiering.uploads)
+                };
                 if (uploads(old), uploads(&new)) == (Some(true), Some(false)) {
                     fences = draft.state().fence_uploads(old);
                 }

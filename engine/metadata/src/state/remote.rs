@@ -245,7 +245,8 @@ impl MetadataState {
     /// upload could leave a gap before the local log.
     #[must_use]
     pub fn fence_uploads(&self, topic: &Topic) -> Vec<MetadataRecord> {
-        let keys = (0..topic.partitions.len() as u32).map(|it| TopicIdPartition::new(topic.id, it));
+        let keys =
+            (0..topic.partitions.len() as u32).map(|index| TopicIdPartition::new(topic.id, index));
         keys.filter_map(|partition| {
             let mut tier = self.tier(partition).cloned().unwrap_or_default();
             Arc::make_mut(&mut tier).sequence = tier.sequence.wrapping_add(1);
