@@ -13,7 +13,7 @@ thread_local! {
 }
 
 /// A constant whose value no guarantee depends on. It is not a setting: a broker always has the
-/// default. A simulated run has one value throughout, so decisions that read it stay deterministic.
+/// default. A simulated run sets it deterministically, to one value for all its brokers (ADR 55).
 ///
 /// `sim/src/plan/settings/knobs.rs` must list the name with the values to draw.
 #[derive(Clone, Copy, Debug)]
