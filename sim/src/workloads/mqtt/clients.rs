@@ -37,6 +37,12 @@ const OBSERVE_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for each step of [`finish`].
 const FINISH_LIMIT: Duration = Duration::from_secs(30);
 
+/// The time in which a coordinator reads one segment from a slow simulated disk, with a margin.
+const SEGMENT_LOAD_TIME: Duration = Duration::from_millis(70);
+
+/// The number of segments whose load [`crate::history::RECOVERY_TIME`] includes.
+const USUAL_SEGMENTS_MAX: usize = 50;
+
 /// Starts the MQTT clients of the plan.
 pub(super) fn start(run: &Rc<Run>, plan: &MqttPlan) {
     {
@@ -95,8 +101,22 @@ fn observe_coordinators(run: &Run, epochs: &mut Option<u32>) {
     if epochs.replace(sum).is_some_and(|before| before != sum) {
         let mut history = run.history.borrow_mut();
         let changes = &mut history.mqtt_mut().coordinator_changes;
-        changes.record(exec::now()..exec::now());
+        changes.record(exec::now()..exec::now() + extra_load_time(run));
     }
+}
+
+/// How much longer than usual a new coordinator may need to load its partition. Only the simulator
+/// allows segments so small that `__mqtt_sessions` has hundreds of them.
+fn extra_load_time(run: &Run) -> Duration {
+    let mut segments_max = 0;
+    for (_, broker) in run.cluster.brokers() {
+        let catalog = broker.catalog();
+        let topic = catalog.named(SESSIONS_TOPIC).into_iter();
+        for partition in topic.flat_map(|it| it.online_partitions()) {
+            segments_max = segments_max.max(partition.with_log(|log| log.segments().count()));
+        }
+    }
+    SEGMENT_LOAD_TIME * segments_max.saturating_sub(USUAL_SEGMENTS_MAX) as u32
 }
 
 /// Waits for takeovers, wills and session expiry. A new client then reads the retained messages and

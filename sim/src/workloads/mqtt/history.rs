@@ -40,7 +40,8 @@ pub struct MqttHistory {
     pub faults: Faults,
     /// The ranges that cannot be judged, by partition and time of the loss.
     pub lost: BTreeMap<(TopicPartition, Duration), LostRange>,
-    /// When a partition of `__mqtt_sessions` got a new leader epoch, with or without a fault.
+    /// When a partition of `__mqtt_sessions` got a new leader epoch, with or without a fault. If it
+    /// has many segments, the change lasts until it can have been loaded.
     pub coordinator_changes: Disturbances,
     /// When a broker of a cluster was drained or stopping, by its number and incarnation.
     pub drains: BTreeMap<(u8, u64), Disturbances>,
