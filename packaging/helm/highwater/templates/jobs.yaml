@@ -11,7 +11,12 @@
   {{- $script := .Files.Get "scripts/check-scale-in.sh" }}
   {{- /* A service account that this upgrade creates does not exist yet. */}}
   {{- $account := dig "spec" "template" "spec" "serviceAccountName" "default" $running }}
-  {{- $jobs = append $jobs (dict "name" "check-scale-in" "hook" "pre-upgrade" "retries" 0 "script" $script "secrets" dict "account" $account) }}
+  {{- /* A decommissioned broker stays in the Service for some seconds, and its metadata still lists it as a member. */}}
+  {{- $remaining := list }}
+  {{- range until (int .Values.replicas) }}
+    {{- $remaining = append $remaining (printf "%s-%d.%s:9092" (include "highwater.name" $) (add1 .) (include "highwater.peerDomain" $)) }}
+  {{- end }}
+  {{- $jobs = append $jobs (dict "name" "check-scale-in" "hook" "pre-upgrade" "retries" 0 "script" $script "secrets" dict "account" $account "bootstrap" $remaining) }}
 {{- end }}
 {{- range $jobs }}
 ---
@@ -43,6 +48,9 @@ spec:
           env:
             - {name: HIGHWATER_CLIENT_CONFIG, value: /etc/highwater/client.properties}
             - {name: REPLICAS, value: {{ quote $.Values.replicas }}}
+            {{- with .bootstrap }}
+            - {name: HIGHWATER_BOOTSTRAP, value: {{ join "," . | quote }}}
+            {{- end }}
           resources: {{ toJson $.Values.jobs.resources }}
           volumeMounts:
             - {name: settings, mountPath: /etc/highwater, readOnly: true}
