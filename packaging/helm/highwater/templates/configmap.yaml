@@ -53,10 +53,6 @@ data:
     ssl.ca.location=/secrets/tls/ca.crt
     sasl.mechanism=SCRAM-SHA-512
     sasl.username=admin
-  {{- $store := hasKey $settings "backup.storage.url" | ternary "backup" "remote" }}
   restore.sh: |
-    store={{ upper $store }}
-    {{- range $name, $key := dict "url" "url" "region" "s3.region" "endpoint" "s3.endpoint" }}
-    {{ $name }}={{ get $settings (print $store ".storage." $key) | replace "'" `'\''` | squote }}
-    {{- end }}
+    url={{ get $settings "backup.storage.url" | default (get $settings "remote.storage.url") | replace "'" `'\''` | squote }}
     {{- .Files.Get "scripts/restore.sh" | trim | nindent 4 }}
