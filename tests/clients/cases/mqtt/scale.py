@@ -12,13 +12,13 @@ from .kafka import RETAINED
 from .world import case
 
 
-def sizes(small, large, faults=False):
+def sizes(small, large, **options):
     """Registers a function of a `World` and a count. The count replaces the `n` in its name."""
 
     def register(function):
         for count, nodes in ((small, (1,)), (large, (1, 3))):
             name = f"_{function.__name__}_".replace("_n_", f"_{count}_").strip("_")
-            case("scale", nodes, faults=faults, name=name, slow=count == large)(partial(function, count=count))
+            case("scale", nodes, name=name, slow=count == large, **options)(partial(function, count=count))
 
     return register
 
@@ -30,7 +30,8 @@ def publish_each(world, count, message):
         publisher.publish(*map(message, range(start, min(start + 5000, count))))
 
 
-@sizes(5000, 1_000_000)
+# A compaction during the read would add the offset map of each broker to the memory that is measured.
+@sizes(5000, 1_000_000, settings=("log.cleaner.enable=false",))
 def n_retained_messages_pass_through_a_receive_maximum_of_1(world, count):
     def message(number):
         return Message(f"state/{number % 1000}/{number}", (b"%d" % number).ljust(100), retain=True)
