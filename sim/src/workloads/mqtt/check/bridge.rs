@@ -253,8 +253,15 @@ fn check_inbound_durability(history: &History, exemptions: &Exemptions) -> Resul
 fn check_inbound_order(history: &History) -> Result<(), Failure> {
     let (mqtt, mut last) = (history.mqtt(), BTreeMap::new());
     for attempts in &mqtt.bridge.inbound {
+        // The bridge continues after a rejected message. If the PUBACK is lost and the limit accepts
+        // the resend, that is stored after later messages.
+        let is_rejected = |index: &usize| {
+            mqtt.bridge.possibly_rejected.contains(index)
+                && mqtt.messages[*index].committed.is_none()
+        };
+        let was_rejected = attempts.iter().any(is_rejected);
         let attempts = attempts.iter().map(|it| &mqtt.messages[*it]);
-        if !attempts.clone().all(|it| mqtt.is_exact(it)) {
+        if was_rejected || !attempts.clone().all(|it| mqtt.is_exact(it)) {
             continue;
         }
         let stored: Vec<_> = attempts.filter(|it| it.committed.is_some()).collect();

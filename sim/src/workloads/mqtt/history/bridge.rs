@@ -13,6 +13,8 @@ pub struct BridgeHistory {
     /// The messages of the remote broker in publish order, each as its attempts. A broker stores a
     /// QoS 1 resend as a new message, so each attempt has a payload of its own.
     pub inbound: Vec<Vec<usize>>,
+    /// The attempts that were repeated after a limit may have rejected them.
+    pub possibly_rejected: Vec<usize>,
     /// The remote broker's retained message for each local topic name. It loses them all before each
     /// connection.
     pub retained: BTreeMap<&'static str, usize>,

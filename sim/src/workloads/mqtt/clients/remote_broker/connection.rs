@@ -16,8 +16,8 @@ use super::{NAME, RemoteBroker};
 use crate::exec;
 use crate::history::{Failure, TopicPartition};
 use crate::plan::{one_of, pick, pick_ms, up_to};
-use crate::run::Phase;
 use crate::run::limits::MEMORY;
+use crate::run::{Phase, Run};
 use crate::workloads::mqtt;
 use crate::workloads::mqtt::check::bridge;
 use crate::workloads::mqtt::check::bridge::NO_LOOPS;
@@ -267,11 +267,7 @@ impl RemoteConnection {
             .expect("it was sent");
         // A bridge acknowledges and drops a message that its own broker rejects.
         let message = &mut history.messages[index];
-        let mut demands = vec![("mqtt.max.topic.bytes", message.topic.len() as u64)];
-        if message.retain {
-            demands.extend([("mqtt.max.retained.bytes", u64::MAX), (MEMORY, 0)]);
-        }
-        if !run.is_limited(message.sent, &demands) {
+        if !may_be_rejected(run, message) {
             message.is_acked = true;
             history.bridge.acked.push((index, exec::now()));
         }
@@ -307,8 +303,11 @@ impl RemoteConnection {
         let (run, plan, rng) = (&self.broker.run, self.broker.plan, &mut self.rng);
         let mut history = run.history.borrow_mut();
         let history = history.mqtt_mut();
-        let first = history.bridge.inbound.get(position).map(|it| it[0]);
-        let topic = first
+        let attempts = history.bridge.inbound.get(position);
+        let previous = attempts.and_then(|attempts| attempts.last().copied());
+        let rejected = previous.filter(|index| may_be_rejected(run, &history.messages[*index]));
+        history.bridge.possibly_rejected.extend(rejected);
+        let topic = previous
             .map(|it| history.messages[it].topic)
             .unwrap_or_else(|| {
                 history.bridge.inbound.push(Vec::new());
@@ -327,7 +326,7 @@ impl RemoteConnection {
         let mut properties = BytesMut::new();
         message.properties.encode(&mut properties);
         self.socket.send(Packet::Publish(Publish {
-            dup: first.is_some(),
+            dup: previous.is_some(),
             qos: message.qos,
             retain: message.retain,
             topic: &plan.remote_name(topic).expect("the bridge covers it"),
@@ -349,6 +348,15 @@ impl RemoteConnection {
             .run
             .log(NAME, format!("connection {} {what}", self.number));
     }
+}
+
+/// Whether a limit of the bridge's broker may have rejected the inbound `message` by now.
+fn may_be_rejected(run: &Run, message: &Message) -> bool {
+    let mut demands = vec![("mqtt.max.topic.bytes", message.topic.len() as u64)];
+    if message.retain {
+        demands.extend([("mqtt.max.retained.bytes", u64::MAX), (MEMORY, 0)]);
+    }
+    run.is_limited(message.sent, &demands)
 }
 
 /// The packet id of the inbound message at `position`. Ids are reused soon.
