@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use highwater_runtime::{Volume, WriteClass};
@@ -32,6 +33,10 @@ const LAG_BYTES_MAX: u64 = 1 << 30;
 
 /// The same in entries, which take memory and inodes however small their files are.
 const LAG_ENTRIES_MAX: usize = 1_024;
+
+/// How many small directories are removed at once beyond that, as many as are fsynced at once when
+/// they are created.
+const SMALL_DIR_THREADS: usize = 8;
 
 /// How long a file may stay open or mapped. After that it is unlinked, and its last user frees it.
 const IN_USE_MAX: Duration = Duration::from_secs(60);
@@ -205,6 +210,9 @@ impl Shared {
         while !state.queue.is_empty() {
             let queued = std::mem::take(&mut state.queue);
             drop(state);
+            if queued.len() > LAG_ENTRIES_MAX {
+                remove_small_dirs(&queued);
+            }
             let entries = Vec::from_iter(queued.into_iter().filter_map(|it| pass.free_entry(it)));
             if !entries.is_empty() {
                 self.pause(IN_USE_POLL_INTERVAL);
@@ -355,6 +363,28 @@ impl<'a> Pass<'a> {
             _ => Pace::WholeFiles,
         }
     }
+}
+
+/// Removes the directories among `entries` that have only small files, and ignores errors. A file
+/// system may wait for the discard of each file, so one thread is slower than a churn of topics.
+fn remove_small_dirs(entries: &VecDeque<Entry>) {
+    let is_small = |child: io::Result<fs::DirEntry>| {
+        let facts = child.and_then(|child| child.metadata());
+        facts.is_ok_and(|facts| facts.is_file() && facts.len() < FILE_BYTES_MIN)
+    };
+    thread::scope(|scope| {
+        for first in 0..SMALL_DIR_THREADS {
+            let remove = move || {
+                for Entry { path, .. } in entries.iter().skip(first).step_by(SMALL_DIR_THREADS) {
+                    if fs::read_dir(path).is_ok_and(|mut children| children.all(is_small)) {
+                        let _ = fs::remove_dir_all(path);
+                    }
+                }
+            };
+            let builder = thread::Builder::new().name("trash".to_owned());
+            let _ = builder.spawn_scoped(scope, remove);
+        }
+    });
 }
 
 /// Whether any process has `file` mapped, or open through another descriptor. Fails if unknown.

@@ -87,6 +87,26 @@ fn the_trash_of_a_killed_process_is_freed_but_no_file_that_it_only_links_to() {
 }
 
 #[test]
+fn only_directories_of_small_files_are_removed_without_pauses() {
+    let root = tempfile::tempdir().expect("a directory");
+    let entry = |no: usize| {
+        let path = root.path().join(no.to_string());
+        fs::create_dir(&path).expect("a new name");
+        let file = File::create(path.join("0.msg")).expect("a new name");
+        let len = if no == 11 { FILE_BYTES_MIN } else { 100 };
+        file.set_len(len).expect("it is writable");
+        Entry {
+            path,
+            removal: Removal::Durable,
+            since: Instant::now(),
+            has_failed: false,
+        }
+    };
+    remove_small_dirs(&(0..2 * SMALL_DIR_THREADS + 1).map(entry).collect());
+    assert_eq!(names(root.path()), ["11"]);
+}
+
+#[test]
 fn pauses_end_when_writers_are_faster_and_steps_when_the_disk_is_nearly_full() {
     let pace = |free: u64, before: u64, added_count| {
         Pace::of(
