@@ -47,6 +47,7 @@ mod sync_progress;
 mod tests;
 mod transactions;
 mod truncate;
+pub(crate) mod unsynced_acks;
 
 use highwater_record::CrcSeed;
 use highwater_runtime::DiskError;
@@ -77,6 +78,7 @@ use meta_file::MetaFile;
 use pending_removals::PendingRemovals;
 use snapshots::Snapshots;
 use sync_progress::SyncProgress;
+use unsynced_acks::UnsyncedAcksFile;
 
 /// The log of one partition. Kafka: `UnifiedLog`.
 ///
@@ -113,6 +115,7 @@ pub struct Log {
     meta: MetaFile,
     dirty: DirtyFiles,
     removals: PendingRemovals,
+    unsynced_acks: UnsyncedAcksFile,
 }
 
 /// Identity, offsets and parts.

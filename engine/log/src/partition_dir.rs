@@ -9,7 +9,7 @@ use highwater_types::{Offset, Position, SegmentNo, TopicId, TopicPartition, plan
 
 use crate::epochs::EpochEntry;
 use crate::error::LogError;
-use crate::log::dir_of;
+use crate::log::{dir_of, unsynced_acks};
 use crate::meta::{MetaRead, PartitionMeta};
 use crate::packed::{BlockCache, SegmentFile};
 use crate::report::RecoveryReport;
@@ -227,6 +227,7 @@ pub(crate) struct Files {
     pub(crate) segments: Vec<(SegmentNo, u64)>,
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) meta: bool,
+    pub(crate) unsynced_acks: bool,
     /// Temporary files of repairs, cleaning passes and packing that a crash interrupted.
     pub(crate) temporaries: Vec<String>,
 }
@@ -242,6 +243,8 @@ impl Files {
                 files.snapshots.push(Offset(offset));
             } else if name == meta::FILE {
                 files.meta = true;
+            } else if name == unsynced_acks::FILE {
+                files.unsynced_acks = true;
             } else if [REPAIR_SUFFIX, cleaner::SUFFIX, packed::SUFFIX]
                 .iter()
                 .any(|suffix| parse_name(name, suffix).is_some())

@@ -39,6 +39,7 @@ mod delayed_fetch;
 mod delayed_produce;
 mod delete_records;
 mod disk_failure;
+mod durability;
 mod error;
 mod follower;
 mod followers;

@@ -128,7 +128,8 @@ impl Partition {
     /// Creates the replica of broker `me` on top of `log`. No request is served until
     /// [`Partition::apply_partition_state`] assigns a role. With `durability=fsync`, records that
     /// recovery could not prove durable are committed only after another sync: call
-    /// [`Partition::sync_now`].
+    /// [`Partition::sync_now`]. Without it, await that call before requests are served, unless
+    /// [`Log::may_have_unsynced_acks`] was true already.
     pub fn new(
         me: BrokerId,
         runtime: &Runtime,
@@ -195,11 +196,15 @@ impl Partition {
     pub fn reconfigure(&self, config: PartitionConfig) {
         let mut state = self.lock();
         state.log.reconfigure(config.log.clone());
+        let is_switch = config.fsync != state.topic_needs_fsync;
+        state.topic_needs_fsync = config.fsync;
+        let fsync = config.fsync || state.config.fsync;
+        let config = PartitionConfig { fsync, ..config };
         state.log.set_journal(config.journal());
-        let enables_fsync = config.fsync && !state.config.fsync;
         state.config = config;
-        if enables_fsync {
-            // Records acknowledged under `durability=replicated` must now be fsynced.
+        if is_switch {
+            state.update_durability();
+            // Fsyncs the records that were acknowledged without it, or the new file `unsynced-acks`.
             state.start_sync();
         }
         state.advance_high_watermark();

@@ -45,6 +45,8 @@ pub(crate) struct ReplicaState {
     pub(crate) owner: Weak<Partition>,
     pub(crate) log: Log,
     pub(crate) config: PartitionConfig,
+    /// The topic's setting. After a switch to `durability=replicated`, `config.fsync` follows it later.
+    pub(crate) topic_needs_fsync: bool,
     pub(crate) lifecycle: Lifecycle,
     /// The latest leader epoch in the metadata.
     pub(crate) epoch: LeaderEpoch,
@@ -84,7 +86,7 @@ impl ReplicaState {
         runtime: &Runtime,
         kv: Option<&Kv>,
         mut log: Log,
-        config: PartitionConfig,
+        mut config: PartitionConfig,
     ) -> Self {
         // The high watermark is not persisted: it starts at the log start and replication advances
         // it.
@@ -92,6 +94,14 @@ impl ReplicaState {
         offsets.advance_end(log.end());
         let mut suspects = SuspectSegments::default();
         suspects.on_open(log.segments());
+        let topic_needs_fsync = config.fsync;
+        if topic_needs_fsync {
+            log.end_unsynced_acks();
+        } else {
+            // The caller's first sync makes a new file durable.
+            log.allow_unsynced_acks();
+            config.fsync = !log.may_have_unsynced_acks();
+        }
         log.set_journal(config.journal());
         Self {
             me,
@@ -123,6 +133,7 @@ impl ReplicaState {
             append_counts: AppendCounts::default(),
             suspects,
             config,
+            topic_needs_fsync,
             log,
         }
     }

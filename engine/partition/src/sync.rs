@@ -178,6 +178,7 @@ impl ReplicaState {
     /// Called after a journal commit or a sync job, which may have advanced the fsynced offset.
     pub(crate) fn on_synced(&mut self) {
         if self.lifecycle.is_online() {
+            self.update_durability();
             self.advance_high_watermark();
             // A follower reports its new synced offset to its leader.
             self.notify_subscribers();

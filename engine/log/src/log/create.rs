@@ -12,6 +12,7 @@ use super::meta_file::MetaFile;
 use super::pending_removals::PendingRemovals;
 use super::snapshots::Snapshots;
 use super::sync_progress::{SyncPoint, SyncProgress};
+use super::unsynced_acks::UnsyncedAcksFile;
 use super::{Log, dir_of};
 use crate::config::LogConfig;
 use crate::epochs::LeaderEpochCache;
@@ -90,6 +91,7 @@ impl Log {
             meta: MetaFile::default(),
             dirty: DirtyFiles::default(),
             removals: PendingRemovals::default(),
+            unsynced_acks: UnsyncedAcksFile::Absent,
         }
     }
 }

@@ -9,6 +9,7 @@ use super::meta_file::MetaFile;
 use super::recover::Recovery;
 use super::segment_loader::SegmentLoader;
 use super::sync_progress::SyncPoint;
+use super::unsynced_acks::UnsyncedAcksFile;
 use crate::checkpoint::LogCheckpoint;
 use crate::config::OpenOptions;
 use crate::error::LogError;
@@ -54,6 +55,9 @@ impl Log {
                 .read_meta(&files, &log.local.config.packing.blocks, &mut report)?;
         if files.meta {
             log.meta = MetaFile::found(meta.as_ref());
+        }
+        if files.unsynced_acks {
+            log.unsynced_acks = UnsyncedAcksFile::Durable;
         }
         let next_no = files
             .next_segment()

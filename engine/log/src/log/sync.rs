@@ -202,6 +202,7 @@ impl Log {
             }
         });
         self.sync.begin_job();
+        self.unsynced_acks.on_sync_begin();
         Some(SyncJob {
             meta,
             needs_meta: self.sync.has_pending_reset()
@@ -232,6 +233,7 @@ impl Log {
     pub fn finish_sync(&mut self, done: SyncDone) {
         let has_advanced = self.sync.finish_job(done.point);
         self.meta.finish_write(done.meta);
+        self.unsynced_acks.on_sync_finish();
         let compaction = self.compaction.in_flight.take();
         match done.meta {
             MetaWrite::Skipped => {}

@@ -248,9 +248,7 @@ impl Metadata {
             // `min.insync.replicas` affects the ELR.
             self.add_leader_and_isr_updates(draft, None);
             if acked_before_fsync && !acks_before_fsync(draft) {
-                let records = self.with_draft_context(draft, |state, context| {
-                    state.switch_to_fsync(name, context)
-                })?;
+                let records = draft.state().switch_to_fsync(name);
                 draft.add_all(records);
             }
             Ok(())

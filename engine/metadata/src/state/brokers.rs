@@ -7,8 +7,8 @@ use highwater_types::{BrokerId, DiskProblem, TopicIdPartition, plant};
 
 use super::missing_directory::DataDirectory;
 use super::{
-    AlterConfigError, BrokerState, BrokerStatus, ElectionContext, MetadataRecord, MetadataState,
-    PartitionState, Topic, Unverified,
+    BrokerState, BrokerStatus, ElectionContext, MetadataRecord, MetadataState, PartitionState,
+    Topic, Unverified,
 };
 
 /// The registration that a broker sends at startup.
@@ -217,39 +217,23 @@ impl MetadataState {
         records
     }
 
-    /// Returns the records for switching topic `name` to `durability=fsync`. Brokers that are down
-    /// may have lost acknowledged records, and under the new setting their return is not treated as
-    /// a loss. So they are removed from the ISR and ELR now.
-    ///
-    /// # Errors
-    /// [`AlterConfigError::NoLiveLeader`] if one of them would have to stay.
-    pub fn switch_to_fsync(
-        &self,
-        name: &str,
-        context: &ElectionContext<'_>,
-    ) -> Result<Vec<MetadataRecord>, AlterConfigError> {
+    /// Returns the records for switching topic `name` to `durability=fsync`, which start new leader
+    /// epochs. A replica that knows of the switch expects that nothing more is acknowledged before its
+    /// fsync, so it must not follow a leader that does not know of it yet.
+    #[must_use]
+    pub fn switch_to_fsync(&self, name: &str) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         let Some(topic) = self.topic(name) else {
-            return Ok(records);
+            return records;
         };
-        let status = context.broker_status;
-        let is_unfenced = |member: &BrokerId| status(*member) != BrokerStatus::Fenced;
         for (state, partition) in topic.partitions.iter().zip(0..) {
-            // The loss of the only replica is not recorded in the metadata.
-            if state.replicas.len() == 1 {
-                continue;
-            }
-            if !state.leader.is_some_and(|leader| status(leader).is_alive()) {
-                return Err(AlterConfigError::NoLiveLeader { partition });
-            }
-            let mut next = state.clone();
-            next.in_sync.retain(is_unfenced);
-            next.eligible.retain(is_unfenced);
-            if next != *state {
+            if state.leader.is_some() && state.replicas.len() > 1 {
+                let mut next = state.clone();
+                next.leader_epoch = state.leader_epoch.next();
                 records.push(state.change_to(next, TopicIdPartition::new(topic.id, partition)));
             }
         }
-        Ok(records)
+        records
     }
 
     /// The record that sets whether a broker is fenced and whether it is leaving;

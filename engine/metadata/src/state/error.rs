@@ -297,16 +297,6 @@ pub enum AlterConfigError {
         /// The conflict, and what to do.
         why: &'static str,
     },
-    /// A switch to `durability=fsync` while a partition has no live leader. The caller should retry later.
-    #[error(
-        "The topic cannot switch to durability=fsync now, because its partition {partition} has no \
-         live leader. Its brokers may have lost records that were not fsynced, and that would go \
-         unreported. Retry when the partition has a leader."
-    )]
-    NoLiveLeader {
-        /// The number of the first such partition.
-        partition: u32,
-    },
     /// No client may change the settings of the audit log.
     #[error(
         "The settings of __audit_log are static: see audit.topic.retention.ms and audit.topic.retention.bytes."

@@ -18,7 +18,9 @@ use highwater_log::{Log, LogError, OpenOptions, RecoveryReport};
 use highwater_metadata::{PartitionState, Topic};
 use highwater_partition::{Partition, Status};
 use highwater_runtime::{DiskErrorKind, Lock};
-use highwater_types::{Knob, LeaderEpoch, ProducerId, TopicIdPartition, TopicPartition, plant};
+use highwater_types::{
+    BrokerId, Knob, LeaderEpoch, ProducerId, TopicIdPartition, TopicPartition, plant,
+};
 
 use crate::base::catalog::{Catalog, HostedPartition, TopicEntry};
 use crate::replicas::logs::start_report::StartReport;
@@ -125,7 +127,16 @@ impl LogManager {
         };
         match self.open_log(&name, options, report).await {
             Ok((mut log, recovery)) => {
-                let may_have_lost_unsynced = !config.fsync && !ctx.lost_no_data();
+                let has_unsynced_acks = log.may_have_unsynced_acks();
+                let may_have_lost_unsynced =
+                    (has_unsynced_acks || !config.fsync) && !ctx.lost_no_data();
+                let me = ctx.metadata.broker();
+                if has_unsynced_acks && may_have_lost_unsynced && is_loss_unrecorded(state, me) {
+                    ctx.runtime.mark("replica.lost-unsynced-acks");
+                    ctx.data_dir
+                        .record_possible_loss(topic.id, name.partition)
+                        .await;
+                }
                 let is_only_replica = state.replicas.len() == 1;
                 if state.unclean_epoch > LeaderEpoch(0) || may_have_lost_unsynced && is_only_replica
                 {
@@ -137,8 +148,8 @@ impl LogManager {
                 }
                 log.producers_mut()
                     .set_next_producer_id(ctx.metadata.state().next_producer_id());
-                let me = ctx.metadata.broker();
                 let (runtime, kv) = (&ctx.runtime, ctx.kv.as_ref());
+                let begins_unsynced_acks = !config.fsync && !has_unsynced_acks;
                 let partition = Partition::new(me, runtime, kv, log, config);
                 if recovery.no_space {
                     partition.take_offline_for_space();
@@ -146,6 +157,9 @@ impl LogManager {
                 plant!("lost-head-unreported" => let recovery = Default::default());
                 partition.record_loss(&recovery);
                 self.apply_state(&partition, state);
+                if begins_unsynced_acks {
+                    partition.sync_now().await;
+                }
                 Some(partition)
             }
             Err(error) => {
@@ -241,6 +255,17 @@ impl LogManager {
         let (kv, now_ms) = (ctx.kv.as_ref(), ctx.runtime.wall_ms());
         Log::open(&ctx.runtime, kv, name, options, now_ms)
     }
+}
+
+/// Whether `state` still says that the replica of the restarted broker `me` has all committed records.
+///
+/// The controller records a power loss at the registration only if the topic has
+/// `durability=replicated` at that moment. The replica then leaves the ISR and ELR, or if it is their
+/// only member, the current or the next leader epoch is unclean.
+fn is_loss_unrecorded(state: &PartitionState, me: BrokerId) -> bool {
+    state.replicas.len() > 1
+        && state.is_in_isr_or_elr(me)
+        && (state.isr_and_elr().count() > 1 || state.unclean_epoch < state.leader_epoch)
 }
 
 /// Whether the checkpoint shows fsynced records for the log.

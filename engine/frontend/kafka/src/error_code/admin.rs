@@ -176,7 +176,6 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
         | AlterConfigError::Internal { .. }
         | AlterConfigError::Tiering { .. }
         | AlterConfigError::NotList { .. } => ResponseError::InvalidConfig,
-        AlterConfigError::NoLiveLeader { .. } => ResponseError::LeaderNotAvailable,
         AlterConfigError::TooManyGroups(_)
         | AlterConfigError::AuditTopic
         | AlterConfigError::Mirrored { .. } => ResponseError::PolicyViolation,
