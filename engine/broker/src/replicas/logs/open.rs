@@ -263,6 +263,8 @@ impl LogManager {
 /// `durability=replicated` at that moment. The replica then leaves the ISR and ELR, or if it is their
 /// only member, the current or the next leader epoch is unclean.
 fn is_loss_unrecorded(state: &PartitionState, me: BrokerId) -> bool {
+    plant!("lossy-replica-stays-in-isr" => return false);
+    plant!("outage-loss-not-recorded" => return false);
     state.replicas.len() > 1
         && state.is_in_isr_or_elr(me)
         && (state.isr_and_elr().count() > 1 || state.unclean_epoch < state.leader_epoch)
