@@ -128,8 +128,8 @@ impl Partition {
     /// Creates the replica of broker `me` on top of `log`. No request is served until
     /// [`Partition::apply_partition_state`] assigns a role. With `durability=fsync`, records that
     /// recovery could not prove durable are committed only after another sync: call
-    /// [`Partition::sync_now`]. Without it, await that call before requests are served, unless
-    /// [`Log::may_have_unsynced_acks`] was true already.
+    /// [`Partition::sync_now`]. With `durability=replicated`, await that call before requests are
+    /// served, unless [`Log::may_have_unsynced_acks`] was true already.
     pub fn new(
         me: BrokerId,
         runtime: &Runtime,
@@ -204,7 +204,8 @@ impl Partition {
         state.config = config;
         if is_switch {
             state.update_durability();
-            // Fsyncs the records that were acknowledged without it, or the new file `unsynced-acks`.
+            // After a switch to `fsync`, this fsyncs the records that are already acknowledged. After
+            // a switch to `replicated`, it makes the new file `unsynced-acks` durable.
             state.start_sync();
         }
         state.advance_high_watermark();

@@ -34,8 +34,8 @@ const LAG_BYTES_MAX: u64 = 1 << 30;
 /// The same in entries, which take memory and inodes however small their files are.
 const LAG_ENTRIES_MAX: usize = 1_024;
 
-/// How many small directories are removed at once beyond that, as many as are fsynced at once when
-/// they are created.
+/// The threads that remove small directories while more than [`LAG_ENTRIES_MAX`] entries wait. As many
+/// threads fsync new directories, so removals can keep up with them.
 const SMALL_DIR_THREADS: usize = 8;
 
 /// How long a file may stay open or mapped. After that it is unlinked, and its last user frees it.
