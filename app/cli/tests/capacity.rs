@@ -106,6 +106,15 @@ impl Limited {
         fs::write(path, vec![1; len]).expect("it fits");
     }
 
+    /// Creates files until `free` inodes are left. There are never fewer: writes that the broker has
+    /// stopped resume only with a margin.
+    fn fill_inodes(&self, free: u64) {
+        let disk = highwater_real_runtime::RealDisk::open_read_only(&self.root);
+        for number in free..disk.expect("it exists").volume().free_inodes {
+            File::create(self.root.join(format!("ballast{number}"))).expect("an inode is free");
+        }
+    }
+
     fn launch(&mut self) {
         self.launch_with(&[]);
     }
@@ -305,10 +314,7 @@ fn a_nearly_full_disk_rejects_only_produce_and_new_partitions() {
         if let Limit::DiskSpace = it.limit {
             it.fill_disk(11);
         } else {
-            let path = |number| it.root.join(format!("ballast{number}"));
-            let created = (0..1_000).take_while(|n| File::create(path(*n)).is_ok());
-            assert!(created.count() < 1_000, "the inodes did not run out");
-            (0..60).for_each(|number| fs::remove_file(path(number)).expect("it exists"));
+            it.fill_inodes(60);
         }
         await_log(&it, "free: rejecting produce requests");
         it.rejects("produce t --delivery-timeout 1", "x", "nearly full");
@@ -345,10 +351,8 @@ fn segment_rolls_of_all_partitions_leave_the_inodes_that_deletion_needs() {
         .map(|partition| format!("{{\"partition\":{partition},\"value\":\"v\"}}\n"))
         .collect();
     let line = "produce t -i jsonl --same-partition --delivery-timeout 1";
-    // Leaves 240 inodes: a few rolls of every partition.
-    let path = |number| it.root.join(format!("ballast{number}"));
-    assert!((0..1_000).any(|number| File::create(path(number)).is_err()));
-    (0..240).for_each(|number| fs::remove_file(path(number)).expect("it exists"));
+    // Enough for a few rolls of every partition.
+    it.fill_inodes(240);
     let accepted = (0..20).take_while(|_| {
         std::thread::sleep(Duration::from_millis(600));
         it.run(line, &input).status.success()
