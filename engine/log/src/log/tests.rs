@@ -26,6 +26,7 @@ mod sole_leader;
 mod transactions;
 mod truncation;
 mod unknown_format;
+mod unsynced_acks;
 
 use highwater_record::{
     BatchBuilder, CrcSeed, Flags, NewRecord, Producer, StagedBatch, StoredBatch,
