@@ -26,7 +26,7 @@ pub struct DataLoss {
     /// The state of producers that have not expired may be missing.
     pub lacks_producers: bool,
     /// The replica waits to be removed from the ISR and ELR: it must discard its log, or it was
-    /// elected without the producer state.
+    /// elected without the producer state or without records that it may have acknowledged.
     pub must_leave_isr: bool,
 }
 
@@ -42,11 +42,11 @@ impl Partition {
     pub fn data_loss(&self) -> DataLoss {
         let state = self.lock();
         let lacks_producers = state.log.producers().missing_from().is_some();
-        let has_resigned = state.role.is_resigned();
+        let has_declined = state.role.is_resigned() && state.has_loss_to_report();
         DataLoss {
             has_lost_head: state.lost.head(state.log.start()).is_some(),
             lacks_producers,
-            must_leave_isr: state.cleaning.requests_restart || (has_resigned && lacks_producers),
+            must_leave_isr: state.cleaning.requests_restart || has_declined,
         }
     }
 
@@ -63,6 +63,14 @@ impl Partition {
 }
 
 impl ReplicaState {
+    /// Whether this replica has a loss for which a resignation would not remove it from the ISR and ELR.
+    /// With `durability=fsync` the controller elects the longest log, which is complete only if each
+    /// acknowledged record was fsynced.
+    pub(crate) fn has_loss_to_report(&self) -> bool {
+        self.log.producers().missing_from().is_some()
+            || (self.topic_needs_fsync && self.may_have_lost_unsynced_acks())
+    }
+
     /// Logs what an unclean election loses. `lacks_compacted_records` is set if the log holds compacted batches
     /// whose newer values it had not fetched yet.
     pub(crate) fn report_unclean_election(

@@ -193,6 +193,8 @@ impl ReplicaState {
             return Err(ReopenError::NoSpace);
         }
         let old_end = self.log.end();
+        // If the disk has lost the file `unsynced-acks`, the next sync restores it.
+        self.config.fsync |= !log.may_have_unsynced_acks();
         log.set_journal(self.config.journal());
         log.inherit_from(&self.log);
         self.log = log;

@@ -7,15 +7,34 @@ impl ReplicaState {
     /// Brings `config.fsync` and the file in line with the topic's setting, as far as the syncs so far
     /// allow. Called after a change of the settings and after each sync.
     pub(crate) fn update_durability(&mut self) {
-        let is_online = self.lifecycle.is_online();
+        if !self.lifecycle.is_online() {
+            return;
+        }
         if self.topic_needs_fsync {
-            self.config.fsync = true;
-            if is_online {
+            // The file stays until lost records are refetched. A leader has reported their loss.
+            if !self.has_lost_records() || self.role.is_leader() {
                 self.log.end_unsynced_acks();
             }
-        } else if self.config.fsync && is_online && self.log.allow_unsynced_acks() {
+        } else if self.config.fsync && self.log.allow_unsynced_acks() {
             self.config.fsync = false;
             self.log.set_journal(None);
         }
+    }
+
+    /// Whether the records that the disk has lost may have been acknowledged before their fsync. The
+    /// other replicas may then have lost them too, whatever the topic's setting is now.
+    pub(crate) fn may_have_lost_unsynced_acks(&self) -> bool {
+        self.has_lost_records() && (!self.topic_needs_fsync || self.log.may_have_unsynced_acks())
+    }
+
+    /// Asserts that only a replica of a `durability=replicated` topic acknowledges records before the
+    /// fsync, and only with the file.
+    pub(crate) fn check_durability(&self) {
+        let (needs_fsync, has_file) = (self.topic_needs_fsync, self.log.may_have_unsynced_acks());
+        assert!(
+            self.config.fsync || (!needs_fsync && has_file),
+            "{} acknowledges before the fsync: needs_fsync={needs_fsync}, has_file={has_file}",
+            self.name()
+        );
     }
 }

@@ -161,6 +161,7 @@ impl ReplicaState {
     #[track_caller]
     pub(crate) fn check(&self) {
         self.offsets.check();
+        self.check_durability();
         let (name, role) = (self.name(), &self.role);
         let delayed = self.delayed_produces.len();
         assert!(

@@ -339,15 +339,13 @@ impl ReplicaState {
                 now
             };
             self.resign(send_at);
-        } else if self.log.producers().missing_from().is_some()
-            && metadata.isr_and_elr().count() > 1
-        {
+        } else if self.has_loss_to_report() && metadata.isr_and_elr().count() > 1 {
             // The broker reports this replica's loss: see `DataLoss`. The resignation is sent
             // only if the other members have left in the meantime.
             self.resign(now + RESIGN_AGAIN_PAUSE);
         } else if self.has_lost_records()
             && metadata.in_sync.len() + metadata.eligible.len() > 1
-            && (election == Election::Regular || !self.config.fsync)
+            && (election == Election::Regular || !self.topic_needs_fsync)
         {
             // Another replica has the records that this disk lost, so it should lead and this
             // broker should fetch from it. If this broker had resigned and was re-elected, either
@@ -356,7 +354,7 @@ impl ReplicaState {
             // controller does not re-elect such a broker while another ISR or ELR member may
             // return.
             self.resign(now);
-        } else if self.has_lost_records() && !self.config.fsync {
+        } else if self.may_have_lost_unsynced_acks() {
             self.report_unsynced_loss(self.log.end());
         }
     }

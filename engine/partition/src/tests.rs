@@ -2,6 +2,7 @@
 
 mod compaction;
 mod disks;
+mod durability;
 mod fetches;
 mod flush;
 mod journal;
