@@ -51,7 +51,10 @@ impl Metadata {
             let record = draft.state().register(registration);
             draft.add(record);
             let inputs = Arc::clone(&registration.deletion_inputs);
-            draft.add(MetadataRecord::DeletionInputsReported { broker: id, inputs });
+            self.add_settings(
+                draft,
+                MetadataRecord::DeletionInputsReported { broker: id, inputs },
+            );
             if let Some(marker) = draft.state().missing_testing_marker() {
                 draft.add(marker);
             }

@@ -1,10 +1,11 @@
 //! Commands that change tiers and the state of backups.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use highwater_types::{
-    BackupState, BrokerId, LeaderEpoch, StoreToken, Tier, TopicIdPartition, Verification,
+    BackupState, BrokerId, LeaderEpoch, StoreToken, Tier, TopicId, TopicIdPartition, Verification,
 };
 
 use super::{CommitError, ConfigsChange, Metadata};
@@ -36,6 +37,40 @@ impl Metadata {
             Ok(is_accepted)
         };
         self.run(command).await
+    }
+
+    /// Adds `record`, which changes settings of a topic or of brokers, and fences the uploads that it
+    /// stops: see [`MetadataState::fence_uploads`].
+    pub(super) fn add_settings(&self, draft: &mut Draft<'_>, record: MetadataRecord) {
+        let (only, broker) = match &record {
+            MetadataRecord::TopicConfigured { id, .. } => (Some(*id), None),
+            MetadataRecord::BrokerConfigured { broker, .. } => (None, *broker),
+            _ => (None, None),
+        };
+        let uploading = |state: &MetadataState| -> BTreeSet<TopicId> {
+            let layers = state.layers(broker.unwrap_or(self.broker()), self.statics());
+            let uploads = |topic| {
+                layers
+                    .topic_settings(topic)
+                    .tiering
+                    .is_some_and(|tiering| tiering.uploads)
+            };
+            let topics = match only {
+                Some(id) => Vec::from_iter(state.topic_by_id(id)),
+                None => state.topics().filter(|topic| topic.is_tiered()).collect(),
+            };
+            let topics = topics.into_iter().filter(|topic| uploads(topic));
+            topics.map(|topic| topic.id).collect()
+        };
+        let before = uploading(draft.state());
+        draft.add(record);
+        let state = draft.state();
+        let stopped = &before - &uploading(state);
+        let topics = stopped.into_iter().filter_map(|id| state.topic_by_id(id));
+        let fences: Vec<_> = topics
+            .flat_map(|topic| state.fence_uploads(topic))
+            .collect();
+        draft.add_all(fences);
     }
 
     /// Commits `records`, which concern the object store, if the cluster's token is still `expected`.

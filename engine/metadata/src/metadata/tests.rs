@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use highwater_sim_runtime::{Tear, TestRuntime};
+use highwater_types::TopicIdPartition;
 
 use super::*;
-use crate::state::ConfigOpKind;
+use crate::state::{BudgetAccess, ConfigOpKind};
 
 fn open(world: &TestRuntime) -> Metadata {
     let statics = StaticSettings::default();
@@ -96,6 +97,47 @@ fn read_state_does_not_modify_the_directory() {
     let state = crate::read_state(world.disk()).expect("it is good");
     assert_eq!(state, Some(metadata.state()));
     assert_eq!(world.disk().list("quorum"), Ok(before));
+}
+
+#[test]
+fn every_change_that_stops_the_uploads_fences_the_one_to_an_empty_tier() {
+    let changes = [
+        (None, "remote.log.copy.disable", "true", true),
+        (None, "retention.ms", "1000", false),
+        (Some(None), "log.cleanup.policy", "compact", true),
+        (
+            Some(Some(BrokerId(1))),
+            "log.cleanup.policy",
+            "compact",
+            true,
+        ),
+        (Some(None), "log.retention.ms", "1000", false),
+    ];
+    for (broker, key, value, is_fenced) in changes {
+        let world = TestRuntime::new(1);
+        let metadata = open(&world);
+        let set = |broker: Option<Option<BrokerId>>, key: &str, value: &str| {
+            let ops = [ConfigOp::set(key, Some(value))];
+            let (change, access) = (ConfigsChange::Ops(&ops), BudgetAccess::Allowed);
+            let result = match broker {
+                Some(broker) => {
+                    world.block_on(metadata.alter_broker_configs(broker, change, false))
+                }
+                None => world.block_on(metadata.alter_topic_configs("t", change, access, false)),
+            };
+            result.expect("a valid setting");
+        };
+        let partition = TopicIdPartition::new(create(&world, &metadata, "t").id, 0);
+        set(Some(None), "remote.storage.url", "file:///store");
+        set(None, "remote.storage.enable", "true");
+        set(broker, key, value);
+        let state = metadata.state();
+        let epoch = state
+            .partition_by_id(partition)
+            .expect("it exists")
+            .leader_epoch;
+        assert_eq!(state.accepts_tier(partition, epoch, 1), !is_fenced, "{key}");
+    }
 }
 
 /// Every file of the quorum, with its content.

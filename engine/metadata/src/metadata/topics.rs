@@ -217,7 +217,6 @@ impl Metadata {
                     .state()
                     .replace_topic_configs(name, configs, limits, default)?,
             };
-            let mut fences = Vec::new();
             if let (Some(old), MetadataRecord::TopicConfigured { changes, .. }) =
                 (draft.state().topic(name), &record)
             {
@@ -226,15 +225,6 @@ impl Metadata {
                 draft.state().check_client_settings(old, &new)?;
                 new.check_tiering(old.is_tiered(), layers)?;
                 budget.check_change(old, &new, layers)?;
-                let uploads = |topic| {
-                    layers
-                        .topic_settings(topic)
-                        .tiering
-                        .map(|tiering| tiering.uploads)
-                };
-                if (uploads(old), uploads(&new)) == (Some(true), Some(false)) {
-                    fences = draft.state().fence_uploads(old);
-                }
             }
             let acks_before_fsync = |draft: &Draft<'_>| {
                 let topic = draft.state().topic(name);
@@ -243,8 +233,7 @@ impl Metadata {
                 })
             };
             let acked_before_fsync = acks_before_fsync(draft);
-            draft.add(record);
-            draft.add_all(fences);
+            self.add_settings(draft, record);
             // `min.insync.replicas` affects the ELR.
             self.add_leader_and_isr_updates(draft, None);
             if acked_before_fsync && !acks_before_fsync(draft) {
@@ -297,7 +286,7 @@ impl Metadata {
                     state.replace_broker_configs(broker, configs, statics)?
                 }
             };
-            draft.add(record);
+            self.add_settings(draft, record);
             self.add_leader_and_isr_updates(draft, None);
             Ok(())
         };
