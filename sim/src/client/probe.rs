@@ -18,6 +18,10 @@ const LIMIT: Duration = Duration::from_secs(7);
 /// A replica that copies a log appends to it within this time, also if it packs each segment.
 const COPY_PAUSE_MAX: Duration = Duration::from_secs(2);
 
+/// Each partition gets this long, even if another has used up [`LIMIT`]. Its leader may have moved
+/// meanwhile, which the probe learns only from a rejected write.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+
 /// The probe's producer number, chosen above those of the other producers.
 const PRODUCER: u16 = 999;
 
@@ -44,7 +48,7 @@ pub(crate) async fn run(run: &Rc<Run>) -> Result<(), Failure> {
             let property = "availability: every partition accepts writes after the faults end";
             Err(Failure::liveness(property, what).about(partition))
         };
-        let mut limit = until.saturating_sub(exec::now());
+        let mut limit = until.saturating_sub(exec::now()).max(RETRY_MIN);
         while let Err(failure) = retry(run, limit, async || write(&mut copies).await).await {
             if !failure.liveness || !copies.excuse(run) {
                 return Err(failure);
