@@ -13,10 +13,13 @@
 use std::collections::BTreeMap;
 
 use highwater_codec::{BadReason, Field, Input, Output};
+use highwater_protocol_mqtt::ReasonCode;
 use highwater_record::Producer;
 use highwater_types::{
     ProducerEpoch, ProducerId, ProducerIdAndEpoch, RoutingEpoch, TopicIdPartition,
 };
+
+use super::rejected::{Rejected, RejectedPublishes};
 
 /// A producer starts again at this sequence number, so that none wraps.
 pub(crate) const SEQUENCE_MAX: i32 = 1 << 30;
@@ -25,12 +28,19 @@ pub(crate) const SEQUENCE_MAX: i32 = 1 << 30;
 /// the id gets the next range. So two never share an epoch, even if a session has lost its last save.
 pub(crate) const EPOCH_RANGE: i16 = 128;
 
+/// The states of a saved publish.
+const TAG_STORED: u8 = 0;
+const TAG_NUMBERED: u8 = 1;
+const TAG_REJECTED: u8 = 2;
+
 /// The unreleased packet ids of a session, and its producers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
     /// Each packet id with the checksum of its topic name and payload.
     unreleased: BTreeMap<u16, (u32, State)>,
     producers: BTreeMap<TopicIdPartition, Sequence>,
+    /// Saved together with the numbers of the publishes that follow them.
+    pub(super) rejected: RejectedPublishes,
 }
 
 /// How far a publish is.
@@ -235,15 +245,34 @@ impl Ledger {
             .unreleased
             .iter()
             .filter(|(_, (_, state))| *state != State::Accepted);
-        out.put_list(saved, |(packet_id, (checksum, state)), out| {
-            packet_id.put(out);
-            checksum.put(out);
-            (*state != State::Stored).put(out);
-            if let State::Numbered(partition, number) = state {
-                partition.put(out);
-                number.put(out);
-            }
+        let saved = saved.map(|(packet_id, (checksum, state))| (*packet_id, *checksum, Ok(*state)));
+        let rejected = self.rejected.followed().map(|(rejected, followed_by)| {
+            (
+                rejected.packet_id,
+                rejected.checksum,
+                Err((rejected.reason, followed_by)),
+            )
         });
+        out.put_list(
+            saved.chain(rejected),
+            |(packet_id, checksum, outcome), out| {
+                packet_id.put(out);
+                checksum.put(out);
+                match outcome {
+                    Ok(State::Numbered(partition, number)) => {
+                        TAG_NUMBERED.put(out);
+                        partition.put(out);
+                        number.put(out);
+                    }
+                    Ok(_) => TAG_STORED.put(out),
+                    Err((reason, followed_by)) => {
+                        TAG_REJECTED.put(out);
+                        reason.0.put(out);
+                        followed_by.put(out);
+                    }
+                }
+            },
+        );
     }
 
     pub(crate) fn decode(input: &mut Input) -> Result<Self, BadReason> {
@@ -268,8 +297,18 @@ impl Ledger {
         for _ in 0..input.u32()? {
             let (packet_id, checksum) = (input.u16()?, input.u32()?);
             let state = match input.u8()? {
-                0 => State::Stored,
-                _ => State::Numbered(TopicIdPartition::take(input)?, input.i32()?),
+                TAG_STORED => State::Stored,
+                TAG_NUMBERED => State::Numbered(TopicIdPartition::take(input)?, input.i32()?),
+                TAG_REJECTED => {
+                    ledger.rejected.push(Rejected {
+                        packet_id,
+                        checksum,
+                        reason: ReasonCode(input.u8()?),
+                        followed_by: Some(input.u16()?),
+                    });
+                    continue;
+                }
+                tag => return Err(BadReason::Tag(tag)),
             };
             ledger.unreleased.insert(packet_id, (checksum, state));
         }

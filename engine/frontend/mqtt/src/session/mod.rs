@@ -19,6 +19,7 @@ mod options;
 mod receive;
 mod reference;
 mod refusal;
+mod rejected;
 mod remote;
 mod responses;
 pub(crate) mod resync;
@@ -178,13 +179,12 @@ impl Session {
         self.in_flight.next_id()
     }
 
-    /// The number of inbound QoS 2 publishes that await their PUBREL.
+    /// The number of inbound QoS 2 publishes that await their PUBREL, or whose rejection is kept.
     #[inline]
     pub(crate) fn unreleased_count(&self) -> usize {
-        let stored = self
-            .stored
-            .as_ref()
-            .map_or(0, |stored| stored.ledger.unreleased_count());
+        let stored = self.stored.as_ref().map_or(0, |stored| {
+            stored.ledger.unreleased_count() + stored.ledger.rejected.len()
+        });
         stored.max(self.unreleased.len())
     }
 

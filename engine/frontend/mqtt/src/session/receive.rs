@@ -11,6 +11,7 @@ use highwater_protocol_mqtt::{
 use highwater_types::plant;
 
 use super::ledger::State;
+use super::rejected::Rejected;
 use super::responses::Response;
 use super::{Effect, End, Rejection, Session};
 use crate::mapping::checksum;
@@ -173,6 +174,7 @@ impl Session {
         publish: &Publish<'_>,
         verdict: Verdict,
     ) -> Result<Route, Rejection> {
+        let can_report = self.can_report(publish);
         let stored = self
             .stored
             .as_mut()
@@ -183,18 +185,26 @@ impl Session {
             Route::Writer
         };
         if let Some(stored) = stored {
+            let (packet_id, checksum) =
+                (publish.packet_id, checksum(publish.topic, publish.payload));
             // It still needs its PUBREC and PUBREL, whatever the ACLs and the rules say by now.
-            if stored
-                .ledger
-                .find(publish.packet_id, checksum(publish.topic, publish.payload))
-                == Some(State::Stored)
-            {
+            if stored.ledger.find(packet_id, checksum) == Some(State::Stored) {
                 self.effects.push(Effect::Mark("mqtt.qos2-stored-before"));
                 self.appended(publish, false);
                 return Ok(Route::Nowhere);
             }
-            // No PUBREL follows an error, and the client may use the packet id again.
-            if !matches!(verdict, Verdict::Allowed) && stored.ledger.release(publish.packet_id) {
+            if publish.dup
+                && can_report
+                && let Some(reason) = stored.ledger.rejected.repeated_reason(packet_id, checksum)
+            {
+                self.effects.push(Effect::Mark("mqtt.qos2-rejected-before"));
+                self.respond_to(publish, reason);
+                return Ok(Route::Nowhere);
+            }
+            if matches!(verdict, Verdict::Allowed) {
+                stored.ledger.rejected.on_accept(packet_id);
+            } else if stored.ledger.release(packet_id) {
+                // No PUBREL follows an error, and the client may use the packet id again.
                 self.save_before_write();
             }
         }
@@ -209,7 +219,7 @@ impl Session {
                 {
                     return Err(Rejection::new(reason, why));
                 }
-                self.respond_to(publish, reason);
+                self.report(publish, reason);
                 return Ok(Route::Nowhere);
             }
             Verdict::Denied | Verdict::Dropped => {
@@ -261,11 +271,24 @@ impl Session {
             self.effects.push(Effect::Refused(reason));
             self.respond_to(publish, ReasonCode::SUCCESS);
         } else if self.can_report(publish) {
-            self.respond_to(publish, reason);
+            self.report(publish, reason);
         } else {
             return Err(Rejection::new(reason, why));
         }
         Ok(Route::Nowhere)
+    }
+
+    /// Responds to `publish` with the error `reason`.
+    fn report(&mut self, publish: &Publish<'_>, reason: ReasonCode) {
+        self.respond_to(publish, reason);
+        if let (QoS::ExactlyOnce, Some(stored)) = (publish.qos, &mut self.stored) {
+            stored.ledger.rejected.push(Rejected {
+                packet_id: publish.packet_id,
+                checksum: checksum(publish.topic, publish.payload),
+                reason,
+                followed_by: None,
+            });
+        }
     }
 
     /// Whether the response to `publish` has a reason code.
@@ -295,6 +318,7 @@ impl Session {
             {
                 return Received::Wait;
             }
+            stored.ledger.rejected.on_release(id);
             was_in_use = stored.ledger.release(id);
         }
         // Otherwise the next message with this id could be taken for the old one after a crash.

@@ -407,3 +407,40 @@ fn a_bridge_keeps_a_message_that_exceeds_the_remote_quota() {
     );
     assert_eq!(session.in_flight().len(), 1);
 }
+
+#[test]
+fn a_resent_publish_is_rejected_again_only_if_it_would_be_stored_after_a_later_one() {
+    let resend = |packet_id| {
+        Packet::Publish(Publish {
+            dup: true,
+            ..message("a", 2, packet_id)
+        })
+    };
+    let other = Packet::Publish(Publish {
+        dup: true,
+        ..message("b", 2, 1)
+    });
+    let release = || Packet::PubRel(Ack::new(2, OK));
+    for (before, packet, expected) in [
+        (None, resend(1), "Nowhere a"),
+        (None, resend(3), "ExactlyOnce a"),
+        (None, publish(2, 1), "ExactlyOnce a"),
+        (None, other, "ExactlyOnce b"),
+        (Some(release()), resend(1), "ExactlyOnce a"),
+    ] {
+        // The publishes 1 and 3 are rejected, and 2 is accepted. Another broker resumes the session.
+        let (mut old, mut new) = (session(true), session(true));
+        let no_room = || Verdict::Invalid(ReasonCode::QUOTA_EXCEEDED, "");
+        for (packet_id, verdict) in [(1, no_room()), (2, Verdict::Allowed), (3, no_room())] {
+            receive_as(&mut old, publish(2, packet_id), verdict).expect("it is valid");
+        }
+        let mut out = highwater_codec::Output::new();
+        old.stored.expect("it is stored").ledger.encode(&mut out);
+        let ledger = Ledger::decode(&mut highwater_codec::Input::new(out.into_bytes()));
+        new.stored.as_mut().expect("it is stored").ledger = ledger.expect("it was encoded");
+        if let Some(packet) = before {
+            receive(&mut new, packet);
+        }
+        assert_eq!(receive(&mut new, packet), expected);
+    }
+}

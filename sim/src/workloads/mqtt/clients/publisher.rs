@@ -278,7 +278,13 @@ impl Publisher {
         cx: &mut Context<'_>,
     ) -> Result<(), Failure> {
         let id = ack.packet_id;
-        if ack.reason.is_error() && !cx.accept_rejection(ack.reason) {
+        // A stored session repeats the rejection of a QoS 2 publish, also if the limit is gone.
+        let was_rejected = |(_, index): &(u16, usize)| {
+            cx.run.history.borrow().mqtt().messages[*index].rejection != Rejection::None
+        };
+        let is_repeated =
+            kind == PacketType::PubRec && self.unacked.front().is_some_and(was_rejected);
+        if ack.reason.is_error() && !is_repeated && !cx.accept_rejection(ack.reason) {
             return Err(protocol_violation(format!("{kind} {id}, {}", ack.reason)));
         }
         let mut history = cx.run.history.borrow_mut();
