@@ -137,6 +137,7 @@ impl Operator {
             exec::sleep(Duration::from_millis(200)).await;
             if exec::now() >= slow_at {
                 raise_replication_limits(&run, MANY_SEGMENTS).await;
+                self.cancel_if_too_few_brokers_remain().await;
                 slow_at = exec::now() + SLOW_AFTER;
             }
             let Some(state) = run.cluster.latest_metadata() else {
@@ -164,6 +165,25 @@ impl Operator {
                 None if is_whole && state.rebalance().map(|it| it.id) >= last => return,
                 _ => {}
             }
+        }
+    }
+
+    /// A cancelled reassignment can restore a replication factor that the remaining brokers cannot
+    /// hold. The status must then say so, because only the operator can resolve it.
+    async fn cancel_if_too_few_brokers_remain(&mut self) {
+        let Some(state) = self.run.cluster.latest_metadata() else {
+            return;
+        };
+        let remaining = state
+            .brokers()
+            .count()
+            .saturating_sub(state.decommissioning().len());
+        let mut partitions = state.all_partitions();
+        if partitions.any(|(_, it)| it.target_replicas().count() > remaining)
+            && let Some(Some(status)) = self.call(DescribeRebalance {}).await
+            && (status.blocked_by).is_some_and(|why| why.contains("has a replication factor of"))
+        {
+            self.call(CancelRebalance {}).await;
         }
     }
 
