@@ -181,16 +181,18 @@ impl<'a> Reader<'a> {
                 one.unsubscribe.is_some_and(|request| request.attempts > 1)
                     && self.may_cover(one, message, delivery.at)
             });
-            // So may the position after a message that had expired by another broker's clock only.
+            // So may the position after a message that had expired by another broker's clock only, or
+            // whose deletion a crash has undone.
             let history = self.history.mqtt();
             let mut earlier = self
                 .session
                 .connections
                 .iter()
                 .filter(|it| **it < delivery.connection);
+            let was_gone = history.may_have_expired(message, delivery.at)
+                || offset < self.log.start_at(delivery.at);
             let is_restored = is_restored
-                || history.may_have_expired(message, delivery.at)
-                    && earlier.any(|it| history.connections[*it].may_be_rolled_back);
+                || was_gone && earlier.any(|it| history.connections[*it].may_be_rolled_back);
             return is_restored.then(Vec::new).ok_or((ORDER, String::new()));
         }
         let must = self.must_cover(message, delivery.connection, delivery.at);
