@@ -40,6 +40,9 @@ const RUN_LIMIT: Duration = Duration::from_secs(600);
 /// Virtual time for clients to finish their pending work after the faults end.
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 
+/// After [`DRAIN_LIMIT`], the wait ends once no record has been read for this long.
+const READ_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// About 20 rolls a second during the wait for a full ISR.
 const MANY_SEGMENTS: usize = 600;
 
@@ -480,10 +483,21 @@ async fn heal(run: &Rc<Run>) -> Result<(), Failure> {
 /// Waits for the clients to finish.
 async fn drain(run: &Rc<Run>) -> Result<(), Failure> {
     run.clusters().for_each(|one| one.phase.set(Phase::Drain));
-    let until = exec::now() + DRAIN_LIMIT;
     let is_busy = || !run.busy.borrow().is_empty() && run.first_violation().is_none();
-    while is_busy() && exec::now() < until {
-        exec::sleep(Duration::from_millis(50)).await;
+    let wait = async |limit| {
+        let until = exec::now() + limit;
+        while is_busy() && exec::now() < until {
+            exec::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    wait(DRAIN_LIMIT).await;
+    // A fetch covers one segment, so a long log of tiny segments takes longer than any fixed limit.
+    while is_busy() {
+        let before = run.history.borrow().records_read;
+        wait(READ_PAUSE_MAX).await;
+        if run.history.borrow().records_read == before {
+            break;
+        }
     }
     if let Some(seen) = run.first_violation() {
         return Err(seen);
