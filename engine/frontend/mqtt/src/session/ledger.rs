@@ -369,4 +369,23 @@ mod tests {
         assert!(!ledger.set_stored_below(PARTITION, 4));
         assert!(!ledger.is_stored(1));
     }
+
+    #[test]
+    fn a_rejected_publish_has_its_golden_bytes() {
+        let (mut ledger, mut out) = (Ledger::default(), Output::new());
+        ledger.rejected.push(Rejected {
+            packet_id: 1,
+            checksum: 7,
+            reason: ReasonCode::QUOTA_EXCEEDED,
+            followed_by: Some(2),
+        });
+        ledger.encode(&mut out);
+        let bytes = out.into_bytes();
+        highwater_golden::check("mqtt-rejected-publish", |_| {
+            vec![highwater_golden::line("ledger", &bytes)]
+        });
+        let decode = |len| Ledger::decode(&mut Input::new(bytes.slice(..len)));
+        assert_eq!(decode(bytes.len()), Ok(ledger));
+        assert!((0..bytes.len()).all(|len| decode(len).is_err()));
+    }
 }
