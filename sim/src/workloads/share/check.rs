@@ -125,7 +125,14 @@ impl Response<'_> {
             for ack in acks {
                 model_of(run, partition).reject(call, *ack);
             }
-            let may_be_discarded = acks.iter().any(|it| !it.has_same_load(call));
+            // The deletion of a record ends its lock, and a share partition without locks becomes idle.
+            let may_be_unloaded = || {
+                let deleted_end = run.start_max(partition);
+                run.marks.count("share-group.idle") > 0
+                    && acks.iter().all(|ack| ack.offset < deleted_end)
+            };
+            let may_be_discarded =
+                acks.iter().any(|it| !it.has_same_load(call)) || may_be_unloaded();
             if unowned.is_some() {
                 run.marks.add("workload.share-non-owner-rejected");
             } else if acks.iter().all(|it| it.is_in_time(call))
