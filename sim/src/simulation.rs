@@ -26,8 +26,9 @@ use crate::trace::{CLIENTS_START, Event, PLAN, Trace, VIOLATION};
 use crate::watch::converge;
 use crate::{exec, nemesis, watch, workloads};
 
-/// The virtual time after which a run fails. No healthy run comes close.
-const VIRTUAL_LIMIT: Duration = Duration::from_secs(600);
+/// The virtual time after which a run fails. The longest healthy runs have a subscriber with a receive
+/// maximum of 1, which needs about 8 s for the messages of each second of a long rebalance.
+const VIRTUAL_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// The CPU time without any event after which a run fails. This catches busy loops, in which virtual
 /// time does not advance.

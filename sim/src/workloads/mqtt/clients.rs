@@ -153,12 +153,17 @@ pub(crate) async fn finish(run: &Rc<Run>) -> Result<(), Failure> {
     })
     .await?;
     // With a receive maximum of 1, a long backlog takes longer than any fixed limit.
+    let records_read = || run.history.borrow().records_read;
     loop {
-        let before = run.history.borrow().records_read;
+        let mut before = records_read();
         let result = wait(&|| check::check_caught_up(run, last_client_began)).await;
-        let is_progressing = run.history.borrow().records_read > before;
-        if !(is_progressing && result.as_ref().is_err_and(|failure| failure.liveness)) {
+        if records_read() == before || !result.as_ref().is_err_and(|failure| failure.liveness) {
             return result;
+        }
+        // The check reads the whole history, so it is not repeated while messages still arrive.
+        while records_read() > before {
+            before = records_read();
+            exec::sleep(Duration::from_secs(1)).await;
         }
     }
 }
