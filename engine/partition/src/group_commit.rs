@@ -194,7 +194,9 @@ async fn fsync_journaled(partition: &Arc<Partition>) {
     };
     partition.runtime.mark("journal.reclaiming");
     let result = partition.run_job(job).await;
-    partition.runtime.mark("journal.reclaimed");
+    if result.is_ok() {
+        partition.runtime.mark("journal.reclaimed");
+    }
     let state = &mut *partition.lock();
     match result {
         _ if state.lifecycle.is_deleted() => {}

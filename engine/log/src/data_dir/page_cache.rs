@@ -8,6 +8,8 @@
 //!
 //! A process that is killed during an fsync never learns that it failed, for example when a device
 //! hangs and an operator kills the broker. The file is therefore also removed during a slow fsync.
+//! A kill just as a fast fsync fails still leaves the file. After a later power loss the records of
+//! that fsync are corrupt, and only another replica can repair them.
 //!
 //! The file holds the machine's boot id. If it matches at startup, all earlier writes are visible.
 //! A kill may leave a partial, unacknowledged batch at the end of a log; any other corruption means
