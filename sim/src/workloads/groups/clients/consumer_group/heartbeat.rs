@@ -43,6 +43,9 @@ struct Process<'a> {
     is_acknowledgement_due: bool,
     /// The number of requests since the last success that may have changed the member's epoch.
     unknown_outcomes: u32,
+    /// A join got no response, and no later heartbeat of the joined member has succeeded. The
+    /// coordinator may handle that join after its retry, which gives the member a new epoch.
+    may_join_again: bool,
 }
 
 /// Runs the member's process with this `number` until it ends.
@@ -61,6 +64,7 @@ pub(super) async fn run(member: &mut Member, number: u32) {
         is_subscription_due: false,
         is_acknowledgement_due: false,
         unknown_outcomes: 0,
+        may_join_again: false,
     };
     let ending = loop {
         if let Some(ending) = process.member.interruption().await {
@@ -144,6 +148,7 @@ impl Process<'_> {
             .receive::<ConsumerGroupHeartbeatRequest>(pending);
         let Ok(response) = response.await else {
             self.unknown_outcomes += 1;
+            self.may_join_again |= request.member_epoch == 0;
             self.on_coordinator_failure();
             return false;
         };
@@ -161,6 +166,7 @@ impl Process<'_> {
             self.on_error(error).await;
             return false;
         }
+        self.may_join_again &= epoch == 0;
         // A member that joins gets the epoch of the target assignment.
         let (least, got) = (
             if epoch == 0 { newest_epoch } else { epoch },
@@ -247,14 +253,14 @@ impl Process<'_> {
     }
 
     /// Judges FENCED_MEMBER_EPOCH. The coordinator accepts the member's previous epoch too, so the
-    /// member must have missed two responses, and be behind.
+    /// member must have missed two responses or that of a join, and be behind.
     async fn check_fenced(&mut self) {
         let (member, missed) = (&mut *self.member, self.unknown_outcomes);
         let epoch = member.client.epoch;
         if !member.is_response_current() {
             return;
         }
-        if missed < 2 {
+        if missed < 2 && !std::mem::take(&mut self.may_join_again) {
             return member.fail(
                 "member fencing: a member that has missed at most one response is not fenced",
                 format!("was fenced in epoch {epoch}, after missing {missed}"),
