@@ -49,7 +49,7 @@ struct Cursor {
     /// values at first.
     epoch: i32,
     high_watermark: i64,
-    /// The last log start offset that this consumer received, and when.
+    /// The last log start offset that this consumer received, and when it had requested it.
     log_start: (i64, Duration),
 }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::Consumer;
 use crate::client::offsets::log_start;
-use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::losses::ANY_OFFSET;
 use crate::history::{Failure, TopicPartition};
@@ -58,11 +57,13 @@ impl Consumer {
 
     /// Checks the log start offset of a Fetch response.
     pub(super) fn check_log_start(&mut self, partition: TopicPartition, start: i64) {
+        // The broker may have died while its response was on the way.
+        let (_, sent) = self.route.last_answered();
         let cursor = self
             .cursors
             .get_mut(&partition)
             .expect("every partition has a cursor");
-        let (before, at) = std::mem::replace(&mut cursor.log_start, (start, exec::now()));
+        let (before, at) = std::mem::replace(&mut cursor.log_start, (start, sent));
         // Fetch exposes a log start offset before it is durable, so a crash may revert it. Only the
         // DeleteRecords response waits for durability.
         let history = self.run.history.borrow();
