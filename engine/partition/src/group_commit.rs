@@ -194,7 +194,9 @@ async fn fsync_journaled(partition: &Arc<Partition>) {
     };
     partition.runtime.mark("journal.reclaiming");
     let result = partition.run_job(job).await;
-    if result.is_ok() {
+    // The simulator may kill the broker at a mark. If it does so before a failed fsync is recorded, only
+    // another replica can repair the records, so that case is outside the fault model without one.
+    if result.is_ok() || partition.lock().role.has_other_replicas() {
         partition.runtime.mark("journal.reclaimed");
     }
     let state = &mut *partition.lock();
