@@ -3,6 +3,8 @@
 engine/server/tests/topic_churn.rs is the fast version, which counts allocations.
 """
 
+from statistics import median
+
 import pytest
 
 from clients.cases.mqtt.hostile import anonymous_rss
@@ -10,12 +12,15 @@ from harness.checks import eventually
 from harness.kafka import record_batch
 from harness.kafka.connection import Connection
 
-# Memory rises and falls again every 70,000 topics, so each half of the run must include one such cycle.
-TOPICS = 150_000
+# The first half is a warm-up: memory rises by a step after each of the first two compactions of the group's offsets.
+TOPICS = 300_000
 TOPICS_PER_REQUEST = 100
 MIB = 1 << 20
-# Over the second half of the topics, this is about 30 bytes for each.
+# Between the medians of the fourth and the last sixth of the run, this is about 20 bytes for each topic.
 GROWTH_MAX = 2 * MIB
+# While it compacts, the cleaner needs 48 bytes for each new record. A topic leaves two: an offset and its tombstone.
+# These peaks last a second, so a sample may miss them, and they cannot be compared with each other.
+PEAK_MAX = 2 * 48 * TOPICS
 GROUP = "churn"
 
 
@@ -72,5 +77,8 @@ def test_memory_reaches_a_plateau(launcher, count):
         client.use_and_delete([f"churn-{first + number}" for number in range(TOPICS_PER_REQUEST)])
         samples.append([anonymous_rss(broker.pid) for broker in nodes.brokers.values()])
     for node, sizes in zip(nodes.brokers, zip(*samples)):
-        print(f"broker {node}, MiB:", *(f"{size / MIB:.1f}" for size in sizes[::len(sizes) // 10] + sizes[-1:]))
-        assert max(sizes) <= max(sizes[:len(sizes) // 2]) + GROWTH_MAX
+        sixth = len(sizes) // 6
+        medians = [median(sizes[first:first + sixth]) for first in range(0, len(sizes), sixth)]
+        print(f"broker {node}, median MiB:", *(f"{size / MIB:.1f}" for size in medians), f"peak: {max(sizes) / MIB:.1f}")
+        assert max(medians[4:]) <= medians[3] + GROWTH_MAX
+        assert max(sizes) <= medians[3] + PEAK_MAX
