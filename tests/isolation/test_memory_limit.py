@@ -2,6 +2,8 @@
 
 import contextlib
 import itertools
+import os
+import signal
 import socket
 import ssl
 import struct
@@ -12,7 +14,7 @@ import pytest
 from clients.cases.mqtt.hostile import anonymous_rss
 from clients.cases.security.brokers import ADMIN
 from harness.checks import equal, eventually
-from harness.kafka import protocol
+from harness.kafka import protocol, record_batch
 from harness.kafka.connection import Connection, RequestFailed
 from harness.mqtt import wire
 from harness.mqtt.wire import Message
@@ -157,6 +159,37 @@ def test_very_many_devices_send_ahead_and_read_nothing(launcher, packets):
     send_to_all(streams, burst)
     # Only unfinished packets can cost a connection.
     assert "large" in packets or world.used("connection_bytes") > 6_000 * 3_000
+
+
+def send_at_once(world, streams, request):
+    """Pauses the broker meanwhile, so that it finds input on all connections at the same time."""
+    os.kill(world.broker.pid, signal.SIGSTOP)
+    try:
+        for stream in streams:
+            stream.sendall(request)
+    finally:
+        os.kill(world.broker.pid, signal.SIGCONT)
+    time.sleep(5)
+
+
+# The first size fits into one read.
+@pytest.mark.parametrize("size", [15_000, 30_000])
+def test_very_many_devices_publish_at_once(launcher, size):
+    raise_descriptor_limit()
+    world = World(launcher, {"memory.limit": 96 << 20} | OPEN)
+    clients = [world.mqtt(f"device-{number}", None)[0] for number in range(6_000)]
+    send_at_once(world, [it.socket for it in clients], wire.publish(Message("q", bytes(size), 1), 1))
+
+
+@pytest.mark.parametrize("size", [15_000, 30_000])
+def test_very_many_producers_send_at_once(launcher, size):
+    raise_descriptor_limit()
+    world = World(launcher, {"memory.limit": 96 << 20})
+    records = record_batch.batch([record_batch.record(value=bytes(size))])
+    topics = [{"Name": OTHER, "PartitionData": [{"Index": 0, "Records": records}]}]
+    produce = protocol.request("Produce", 8, 2, GREEDY, {"TransactionalId": None, "Acks": -1, "TimeoutMs": 60_000, "TopicData": topics})
+    sessions = [world.kafka(ADMIN) for _ in range(6_000)]
+    send_at_once(world, [it.socket for it in sessions], protocol.data(produce))
 
 
 def test_very_many_consumers_wait_after_a_larger_request(launcher):

@@ -113,9 +113,13 @@ impl PartialRequest {
             self.progress = arrived;
             self.reservation.mark_progress();
         }
-        let must_wait = len > SMALL_BYTES_MAX
-            && arrived >= self.reserved
-            && !self.reserve(all, holder, arrived, len);
+        let must_wait = arrived >= self.reserved
+            && if len > SMALL_BYTES_MAX {
+                !self.reserve(all, holder, arrived, len)
+            } else {
+                // A complete packet would only wait too, in more memory.
+                self.protocol == Protocol::Mqtt && !all.pending.admit(holder.principal())
+            };
         let reserved = Some(self.reserved).filter(|bytes| *bytes > FIRST_BYTES);
         let unreserved = arrived
             .max(self.buffer_len)
@@ -129,6 +133,17 @@ impl PartialRequest {
             return Next::Pause(interval::RETRY);
         }
         Next::Read(due - now)
+    }
+
+    /// How many more bytes to make room for, when `arrived` of `len` bytes have been received.
+    #[inline]
+    pub fn room(arrived: usize, len: usize) -> usize {
+        let end = if arrived < FIRST_BYTES {
+            FIRST_BYTES
+        } else {
+            2 * arrived
+        };
+        end.min(len) - arrived
     }
 
     /// Enlarges the reservation, and returns whether there was room.
@@ -203,6 +218,13 @@ impl RequestMemory {
         for pool in [&self.partial, &self.kafka, &self.mqtt, &self.large] {
             pool.reclaim_stalled(pool.config.limit().saturating_mul(2));
         }
+    }
+
+    /// The most bytes that a connection should read beyond those that it is known to need, or
+    /// `None` for any number. What it reads of a request that must then wait has no reservation.
+    #[inline]
+    pub fn read_bytes_max(&self) -> Option<u32> {
+        self.unreserved.is_full().then_some(FIRST_BYTES as u32)
     }
 
     /// Whether a Kafka connection may have to pause. It then avoids a large first read.
@@ -338,6 +360,23 @@ mod tests {
         }
         let reads = |user| Sender::new(user, Protocol::Mqtt, MIB).is_read(&all, FIRST_BYTES);
         assert_eq!(["a", "b"].map(reads), [false, true]);
+    }
+
+    #[test]
+    fn pending_requests_pause_small_mqtt_packets_after_their_first_bytes() {
+        let (_, all) = memory();
+        let reads = |user, protocol, arrived| {
+            Sender::new(user, protocol, SMALL_BYTES_MAX).is_read(&all, arrived)
+        };
+        let mut senders = fill(&all, Protocol::Mqtt, MIB);
+        assert!(reads("a", Protocol::Mqtt, FIRST_BYTES));
+        for sender in &mut senders {
+            sender.request.complete(&all, &sender.holder, MIB + MIB / 8);
+        }
+        assert!(!reads("a", Protocol::Mqtt, FIRST_BYTES));
+        assert!(reads("a", Protocol::Mqtt, FIRST_BYTES - 1));
+        assert!(reads("b", Protocol::Mqtt, FIRST_BYTES));
+        assert!(reads("a", Protocol::Kafka, FIRST_BYTES));
     }
 
     #[test]

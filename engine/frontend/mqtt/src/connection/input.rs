@@ -210,7 +210,7 @@ impl Input {
             if *is_paused {
                 break timer.as_mut().poll(context).map(Ok);
             }
-            let read = self.poll_read(context, hub, (len - arrived).min(arrived));
+            let read = self.poll_read(context, hub, PartialRequest::room(arrived, len));
             if read.is_ready() || timer.as_mut().poll(context).is_pending() {
                 break read;
             }
@@ -260,12 +260,14 @@ impl Input {
         room: usize,
     ) -> Poll<Result<(), InputError>> {
         ready!(self.reader.poll_readable(context)).map_err(|_| InputError::Closed)?;
+        let bytes_max = hub.ctx.broker.request_memory().read_bytes_max();
+        let bytes_max = self.read_bytes_max.into_iter().chain(bytes_max).min();
         let read = if room > READ_BYTES {
             if self.bytes.capacity() - self.bytes.len() < READ_BYTES / 2 {
                 self.bytes.reserve(room);
             }
             ready!(self.reader.poll_read(context, &mut self.bytes))
-        } else if let Some(bytes_max) = self.read_bytes_max {
+        } else if let Some(bytes_max) = bytes_max {
             let mut buffer = BytesMut::with_capacity(room + bytes_max as usize);
             let read = ready!(self.reader.poll_read(context, &mut buffer));
             self.bytes.extend_from_slice(&buffer);
