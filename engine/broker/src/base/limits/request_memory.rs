@@ -117,7 +117,7 @@ impl PartialRequest {
             && if len > SMALL_BYTES_MAX {
                 !self.reserve(all, holder, arrived, len)
             } else {
-                // A complete packet would only wait too, in more memory.
+                // Complete packets are already waiting, so leave the rest of this one in the socket.
                 self.protocol == Protocol::Mqtt && !all.pending.admit(holder.principal())
             };
         let reserved = Some(self.reserved).filter(|bytes| *bytes > FIRST_BYTES);
@@ -136,6 +136,7 @@ impl PartialRequest {
     }
 
     /// How many more bytes to make room for, when `arrived` of `len` bytes have been received.
+    /// `arrived` must not exceed `len`.
     #[inline]
     pub fn room(arrived: usize, len: usize) -> usize {
         let end = if arrived < FIRST_BYTES {
@@ -220,8 +221,8 @@ impl RequestMemory {
         }
     }
 
-    /// The most bytes that a connection should read beyond those that it is known to need, or
-    /// `None` for any number. What it reads of a request that must then wait has no reservation.
+    /// How many bytes a connection may read ahead, or `None` for no limit. There is a limit while
+    /// unfinished requests fill their share, because a paused connection keeps what it has read.
     #[inline]
     pub fn read_bytes_max(&self) -> Option<u32> {
         self.unreserved.is_full().then_some(FIRST_BYTES as u32)
