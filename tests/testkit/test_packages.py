@@ -129,7 +129,7 @@ class TestNode:
         assert "pass 1" in project.run_case("unclosed", passes=True)
 
     def test_the_types_check_calls(self, project):
-        project.execute(*NPM_INSTALL, "typescript@5.9.3", "@types/node@20.19.0")
+        project.execute(*NPM_INSTALL, "typescript@7.1.2", "@types/node@26.6.13")
         project.execute("node_modules/.bin/tsc", *"--strict --noEmit --checkJs --module nodenext --lib es2022 cases.mjs".split())
 
 

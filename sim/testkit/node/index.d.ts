@@ -1,3 +1,5 @@
+/// <reference types="node" />
+
 /**
  * Wraps a test function: gives it a new cluster, and prints the cluster's report if it throws.
  * `options` are as for {@link start}.

@@ -1,6 +1,3 @@
-import java.nio.file.Files;
-import java.util.List;
-import java.util.Properties;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
@@ -9,22 +6,20 @@ import org.apache.kafka.streams.StreamsBuilder;
  * A Kafka Streams service that must write exactly one receipt for each order.
  * The bug is the default, at_least_once; the argument `fixed` corrects it.
  */
-public class Receipts {
-    public static void main(String[] arguments) throws Exception {
-        var settings = new Properties();
-        settings.put("bootstrap.servers", System.getenv("KAFKA_BOOTSTRAP_SERVERS"));
-        settings.put("application.id", "receipts");
-        settings.put("state.dir", Files.createTempDirectory("receipts").toString());
-        settings.put("default.key.serde", Serdes.StringSerde.class);
-        settings.put("default.value.serde", Serdes.StringSerde.class);
-        if (List.of(arguments).contains("fixed")) {
-            settings.put("processing.guarantee", "exactly_once_v2");
-        }
-
-        var builder = new StreamsBuilder();
-        builder.stream("orders").mapValues(order -> "receipt for " + order).to("receipts");
-        var streams = new KafkaStreams(builder.build(), settings);
-        Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
-        streams.start();
+void main(String[] arguments) throws Exception {
+    var settings = new Properties();
+    settings.put("bootstrap.servers", System.getenv("KAFKA_BOOTSTRAP_SERVERS"));
+    settings.put("application.id", "receipts");
+    settings.put("state.dir", Files.createTempDirectory("receipts").toString());
+    settings.put("default.key.serde", Serdes.StringSerde.class);
+    settings.put("default.value.serde", Serdes.StringSerde.class);
+    if (List.of(arguments).contains("fixed")) {
+        settings.put("processing.guarantee", "exactly_once_v2");
     }
+
+    var builder = new StreamsBuilder();
+    builder.stream("orders").mapValues(order -> "receipt for " + order).to("receipts");
+    var streams = new KafkaStreams(builder.build(), settings);
+    Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
+    streams.start();
 }

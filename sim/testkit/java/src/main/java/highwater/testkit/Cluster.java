@@ -1,8 +1,5 @@
 package highwater.testkit;
 
-import com.fasterxml.jackson.databind.DeserializationFeature;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
 import java.net.HttpURLConnection;
 import java.net.Proxy;
@@ -11,6 +8,9 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import tools.jackson.core.JacksonException;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /**
  * An in-memory Kafka and MQTT cluster with fault injection. Failures are {@link IllegalStateException}s.
@@ -28,7 +28,7 @@ public final class Cluster implements AutoCloseable {
 
     private record Addresses(String bootstrap, String control, List<Node> nodes) {}
 
-    private static final ObjectMapper JSON = new ObjectMapper().disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES);
+    private static final ObjectMapper JSON = new ObjectMapper();
 
     private final Process process;
     private final Addresses addresses;
@@ -53,7 +53,7 @@ public final class Cluster implements AutoCloseable {
             String line = output.readLine();
             if (line == null) throw new IOException("the binary printed no addresses");
             addresses = JSON.readValue(line, Addresses.class);
-        } catch (IOException error) {
+        } catch (IOException | JacksonException error) {
             throw new IllegalStateException("the cluster did not start: " + stop(), error);
         }
     }
@@ -82,8 +82,8 @@ public final class Cluster implements AutoCloseable {
             connection.setDoOutput(true);
             connection.getOutputStream().write(body);
             if (connection.getResponseCode() == HttpURLConnection.HTTP_OK) return JSON.readTree(connection.getInputStream());
-            throw new IllegalStateException(operation + ": " + JSON.readTree(connection.getErrorStream()).path("error").asText());
-        } catch (IOException error) {
+            throw new IllegalStateException(operation + ": " + JSON.readTree(connection.getErrorStream()).path("error").asString());
+        } catch (IOException | JacksonException error) {
             throw new IllegalStateException(operation + ": " + (process.isAlive() ? error : "the cluster has stopped"), error);
         }
     }

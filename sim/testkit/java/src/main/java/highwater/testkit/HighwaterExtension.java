@@ -34,7 +34,7 @@ final class HighwaterExtension implements ParameterResolver, AfterEachCallback, 
         try (Cluster own = store.remove(Cluster.class, Cluster.class)) {
             if (cluster == null || failure == null || failure instanceof TestAbortedException) return;
             var arguments = Map.of("title", context.getDisplayName(), "failure", "%.2000s".formatted(failure));
-            System.err.println(cluster.call("report", arguments).asText());
+            System.err.println(cluster.call("report", arguments).asString());
         }
     }
 
