@@ -21,22 +21,22 @@ jobs:
     timeout-minutes: 120
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: "rust:1.100-bookworm"
       # The tests create namespaces and mount overlays, whose upper directory cannot be on the overlay of the container.
       options: --privileged --init --volume /tmp
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
-          key: build-${{ strategy.job-index }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.github/workflows/ci.yml') }}
+          key: build-${{ strategy.job-index }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.github/workflows/ci.yml', '.github/actions/**') }}
           path: |
             ~/.cache/highwater-ci/compiler
             ~/.cache/highwater-ci/target
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/toolchains
       - run: ${{ matrix.command }}
 
   # The other tests need Linux: they read /proc, or create namespaces.
@@ -44,9 +44,9 @@ jobs:
     timeout-minutes: 90
     runs-on: macos-15
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
@@ -58,9 +58,9 @@ jobs:
   advisories:
     timeout-minutes: 15
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: "rust:1.100-bookworm"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: ci/deny advisories

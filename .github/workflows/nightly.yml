@@ -21,22 +21,21 @@ jobs:
         steps: [clusters, other_simulations, real_brokers, soak, platforms]
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: "rust:1.100-bookworm"
       # The tests create namespaces and mount overlays, whose upper directory cannot be on the overlay of the container.
       options: --privileged --init --volume /tmp
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - if: matrix.steps == 'real_brokers'
-        uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/toolchains
       - run: ci/nightly build ${{ matrix.steps }}
         env:
           # If it is empty, ci/nightly derives new seeds from the date.
           FIRST: ${{ inputs.first }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: fuzz-findings
           path: fuzz/artifacts
@@ -46,9 +45,9 @@ jobs:
   advisories:
     timeout-minutes: 15
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: "rust:1.100-bookworm"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: ci/deny advisories

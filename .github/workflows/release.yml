@@ -15,18 +15,21 @@ jobs:
     timeout-minutes: 90
     runs-on: ${{ matrix.runner }}
     container:
-      image: rust:1.95-bookworm
+      image: "rust:1.100-bookworm"
       # The tests create namespaces and mount overlays, whose upper directory cannot be on the overlay of the container.
       options: --privileged --init --volume /tmp
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/toolchains
+        with:
+          # The packages are for Debian 12, and its compiler exists for both architectures.
+          gcc: "false"
       - run: packaging/release --tag "$GITHUB_REF_NAME"
       - run: packaging/test target/release/highwater
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist-${{ runner.arch }}
           path: target/dist
@@ -43,13 +46,13 @@ jobs:
       id-token: write
       attestations: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
-      - uses: docker/setup-qemu-action@v3
-      - uses: docker/setup-buildx-action@v3
-      - uses: docker/login-action@v3
+      - uses: actions/download-artifact@v8
+      - uses: docker/setup-qemu-action@v4
+      - uses: docker/setup-buildx-action@v4
+      - uses: docker/login-action@v4
         with:
           registry: ghcr.io
           username: ${{ github.actor }}
@@ -69,7 +72,7 @@ jobs:
           docker buildx imagetools create --tag "$image" "$image-x86_64" "$image-aarch64"
           digest=$(docker buildx imagetools inspect "$image" --format '{{json .Manifest}}' | jq -er .digest)
           printf 'name=%s\ndigest=%s\n' "$name" "$digest" >>"$GITHUB_OUTPUT"
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-name: ${{ steps.push.outputs.name }}
           subject-digest: ${{ steps.push.outputs.digest }}
@@ -84,14 +87,14 @@ jobs:
       id-token: write
       attestations: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: dist-*
       - run: |
           mv dist-*/highwater* .
           sort -k 2 dist-*/SHA256SUMS >SHA256SUMS
           sha256sum --check SHA256SUMS
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-checksums: SHA256SUMS
       - run: >-
