@@ -7,11 +7,11 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { SLOWDOWN = 200 };
-static const long long SECOND_NS = 1000000000;
+constexpr int SLOWDOWN = 200;
+constexpr long long SECOND_NS = 1000000000;
 // The kernel compares absolute deadlines with the real clock. Without a lead they would have
 // passed already, and threads would spin.
-static const long long LEAD_NS = 3600 * SECOND_NS;
+constexpr long long LEAD_NS = 3600 * SECOND_NS;
 static long long start_ns;
 
 int clock_gettime(clockid_t clock, struct timespec *time) {

@@ -5,7 +5,7 @@
 #include <unistd.h>
 
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
-  __typeof__(getaddrinfo) *next = dlsym(RTLD_NEXT, "getaddrinfo");
+  typeof(getaddrinfo) *next = dlsym(RTLD_NEXT, "getaddrinfo");
   sleep(5);
   return next(name, service, hints, found);
 }

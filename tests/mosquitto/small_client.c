@@ -10,7 +10,7 @@
 
 #define CHECK(call) check(call, #call)
 
-static int buffer_bytes;
+static size_t buffer_bytes;
 
 static int check(int result, const char *call) {
     if (result < 0) {
@@ -20,7 +20,7 @@ static int check(int result, const char *call) {
     return result;
 }
 
-static int fill_random(void *unused, unsigned char *bytes, size_t len) {
+static int fill_random(void *, unsigned char *bytes, size_t len) {
     return getrandom(bytes, len, 0) != (ssize_t)len;
 }
 
@@ -33,7 +33,7 @@ static int receive(void *socket, unsigned char *bytes, size_t len) {
     return mbedtls_net_recv(socket, bytes, len);
 }
 
-int main(int count, char **arguments) {
+int main(int, char **arguments) {
     mbedtls_net_context socket;
     mbedtls_x509_crt authority;
     mbedtls_ssl_config config;

@@ -56,7 +56,7 @@ def test_a_failed_link_between_two_brokers_is_bypassed_and_named(launcher, fault
 
 def test_a_restarted_broker_rejoins_although_each_dns_lookup_takes_five_seconds(launcher):
     library = launcher.directory / "slow_dns.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_dns.c"), "-ldl"], check=True)
+    subprocess.run(["cc", "-std=c23", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_dns.c"), "-ldl"], check=True)
     nodes = launcher.cluster(3, SETTINGS, faults=True, listeners=("kafka", "mqtt"))
     for broker in nodes.brokers.values():
         at = broker.arguments.index("--cluster") + 1

@@ -113,7 +113,7 @@ def small_client(tmp_path_factory):
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not os.path.exists("/usr/include/mbedtls/ssl.h"):
             apt_install("libmbedtls-dev")
-    run("cc", source, "-o", program, "-lmbedtls", "-lmbedx509", "-lmbedcrypto")
+    run("cc", "-std=c23", source, "-o", program, "-lmbedtls", "-lmbedx509", "-lmbedcrypto")
     return program
 
 
