@@ -1,7 +1,7 @@
 # The Highwater image; see docs/operators/install.md. packaging/test executes these instructions without a
 # container engine, and rejects any that it cannot interpret.
 
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 # For `highwater version`: the build context has no .git.

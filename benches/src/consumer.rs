@@ -49,8 +49,8 @@ impl Consumer {
     /// Returns the next request.
     pub fn request(&mut self) -> &[u8] {
         let start = self.frame.len() - TRAILER_BYTES - self.positions.len() * ENTRY_BYTES;
-        let entries = self.frame[start..].chunks_exact_mut(ENTRY_BYTES);
-        for (entry, (_, offset)) in entries.zip(&self.positions) {
+        let (entries, _) = self.frame[start..].as_chunks_mut::<ENTRY_BYTES>();
+        for (entry, (_, offset)) in entries.iter_mut().zip(&self.positions) {
             entry[OFFSET_AT..][..8].copy_from_slice(&offset.to_be_bytes());
         }
         &self.frame

@@ -81,9 +81,8 @@ fn parts(mut input: &[u8]) -> Vec<&[u8]> {
 
 /// Splits `input` into keys and values. An empty value is a tombstone.
 fn records(input: &[u8]) -> Vec<(&[u8], Option<&[u8]>)> {
-    parts(input)
-        .chunks_exact(2)
-        .map(|it| (it[0], Some(it[1]).filter(|it| !it.is_empty())))
+    (parts(input).as_chunks().0.iter())
+        .map(|&[key, value]| (key, (!value.is_empty()).then_some(value)))
         .collect()
 }
 

@@ -13,7 +13,7 @@ use highwater_sasl::{
     bearer_token, plain_login, plain_message,
 };
 use highwater_sim_runtime::TestRuntime;
-use jsonwebtoken::{Algorithm, EncodingKey};
+use ring::signature::Ed25519KeyPair;
 
 use crate::{Decoder, memory, parts};
 
@@ -191,11 +191,10 @@ fn jwt(input: &[u8]) -> bool {
     let [header, claims] = parts(input)[..] else {
         return false;
     };
-    let pkcs8 = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-    let key = EncodingKey::from_ed_der(&[&pkcs8[..], &[1; 32]].concat());
+    let key = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).expect("any 32 bytes are a key");
     let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
-    let signature = jsonwebtoken::crypto::sign(message.as_bytes(), &key, Algorithm::EdDSA);
-    is_valid_token(&format!("{message}.{}", signature.expect("a valid key")))
+    let signature = BASE64.encode(key.sign(message.as_bytes()));
+    is_valid_token(&format!("{message}.{signature}"))
 }
 
 fn is_valid_token(token: &str) -> bool {

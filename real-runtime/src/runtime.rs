@@ -15,7 +15,7 @@ use highwater_runtime::{
 };
 use highwater_types::{BrokerId, Principal};
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::blocking::Blocking;
 use crate::budget::BUDGET;

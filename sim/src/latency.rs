@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_runtime::Lock;
 use highwater_sim_runtime::{DiskOp, Latency, SimRng, stream};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::exec;
 

@@ -67,17 +67,17 @@ impl Certificates {
             .filter_map(|body| Some((body, parse(body)?.fields)));
         let mut candidates = Vec::from_iter(candidates);
         // A client has the root itself, and a small device has no room for it.
-        candidates.retain(|(_, fields)| fields.subject != fields.issuer);
-        let mut issuer = parse(own).map(|certificate| certificate.fields.issuer);
+        candidates.retain(|(_, fields)| fields.subject() != fields.issuer());
+        let mut issuer = parse(own).map(|certificate| certificate.fields.issuer().clone());
         while self.0.len() < CHAIN_LEN_MAX
             && let Some(name) = &issuer
             && let Some(at) = candidates
                 .iter()
-                .position(|(_, fields)| fields.subject == *name)
+                .position(|(_, fields)| fields.subject() == name)
         {
             let (body, fields) = candidates.remove(at);
             self.0.push(body.clone());
-            issuer = Some(fields.issuer);
+            issuer = Some(fields.issuer().clone());
         }
     }
 

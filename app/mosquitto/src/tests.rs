@@ -8,7 +8,7 @@ use std::fs;
 
 use highwater_metadata::{SettingsLimits, StaticSettings};
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::database::Database;
 use crate::fuzz::{self, MAIN, options, split_files};

@@ -22,7 +22,9 @@ impl Certificate {
     pub fn parse(bytes: &[u8]) -> der::Result<Self> {
         validate_lengths(bytes)?;
         Ok(Self {
-            fields: x509_cert::Certificate::from_der(bytes)?.tbs_certificate,
+            fields: x509_cert::Certificate::from_der(bytes)?
+                .tbs_certificate()
+                .clone(),
             encoded: bytes.to_vec().into(),
         })
     }
@@ -32,19 +34,19 @@ impl Certificate {
     /// Java. Source: RFC 5280, 4.2.1.9.
     #[must_use]
     pub fn is_ca(&self) -> bool {
-        if self.fields.version == Version::V1 {
+        if self.fields.version() == Version::V1 {
             return self.is_self_issued();
         }
         let (constraints, usage) = (
-            self.fields.get::<BasicConstraints>(),
-            self.fields.get::<KeyUsage>(),
+            self.fields.get_extension::<BasicConstraints>(),
+            self.fields.get_extension::<KeyUsage>(),
         );
         matches!(constraints, Ok(Some((_, constraints))) if constraints.ca)
             && usage.is_ok_and(|it| it.is_none_or(|(_, usage)| usage.key_cert_sign()))
     }
 
     pub(crate) fn is_self_issued(&self) -> bool {
-        self.fields.subject == self.fields.issuer
+        self.fields.subject() == self.fields.issuer()
     }
 }
 

@@ -72,7 +72,7 @@ pub(crate) fn check(
         };
         role.and_then(|()| check_extensions(certificate, purpose))
             .map_err(|why| {
-                let subject = certificate.fields.subject.to_string();
+                let subject = certificate.fields.subject().to_string();
                 CertificateError::Other(OtherError(Arc::new(ChainError { subject, why })))
             })?;
     }
@@ -80,7 +80,7 @@ pub(crate) fn check(
 }
 
 fn check_validity(certificate: &Certificate, time: UnixTime) -> Result<(), CertificateError> {
-    let validity = certificate.fields.validity;
+    let validity = certificate.fields.validity();
     let [not_before, not_after] = [validity.not_before, validity.not_after]
         .map(|it| UnixTime::since_unix_epoch(it.to_unix_duration()));
     if time < not_before {
@@ -98,7 +98,11 @@ fn check_issuer(issuer: &Certificate, below: &[Certificate]) -> Result<(), &'sta
         return Err("is not a CA; a CA needs CA:TRUE and the key usage keyCertSign");
     }
     let count = below.iter().filter(|it| !it.is_self_issued()).count();
-    let constraints = issuer.fields.get::<BasicConstraints>().ok().flatten();
+    let constraints = issuer
+        .fields
+        .get_extension::<BasicConstraints>()
+        .ok()
+        .flatten();
     match constraints.and_then(|(_, it)| it.path_len_constraint) {
         Some(max) if count > usize::from(max) => {
             Err("allows fewer intermediate CAs than the chain has; use a CA with a larger pathlen")
@@ -113,14 +117,14 @@ fn check_key_usage(own: &Certificate, purpose: Purpose) -> Result<(), &'static s
             || usage.key_agreement()
             || purpose == Purpose::Server && usage.key_encipherment()
     };
-    match own.fields.get::<KeyUsage>() {
+    match own.fields.get_extension::<KeyUsage>() {
         Ok(usage) if usage.is_none_or(allows) => Ok(()),
         _ => Err("has a key usage without digitalSignature; issue it again with that usage"),
     }
 }
 
 fn check_extensions(certificate: &Certificate, purpose: Purpose) -> Result<(), &'static str> {
-    let mut extensions = certificate.fields.extensions.iter().flatten();
+    let mut extensions = certificate.fields.extensions().into_iter().flatten();
     if extensions.any(|it| it.critical && !KNOWN_EXTENSIONS.contains(&it.extn_id)) {
         return Err("has an unknown critical extension; issue it again without that extension");
     }
@@ -134,7 +138,7 @@ fn check_extensions(certificate: &Certificate, purpose: Purpose) -> Result<(), &
             "has an extended key usage without serverAuth; issue it again with that usage",
         ),
     };
-    match certificate.fields.get::<ExtendedKeyUsage>() {
+    match certificate.fields.get_extension::<ExtendedKeyUsage>() {
         Ok(None) => Ok(()),
         Ok(Some((_, usages))) if usages.0.contains(&needed) => Ok(()),
         _ => Err(missing),

@@ -65,9 +65,9 @@ impl Truststore {
         let name = |entry: &Certificate| {
             let fields = &entry.fields;
             let name = if entry.is_ca() {
-                &fields.subject
+                fields.subject()
             } else {
-                &fields.issuer
+                fields.issuer()
             };
             name.to_der().ok()
         };

@@ -245,7 +245,7 @@ fn skip_headers(rest: &mut &[u8], count: i32) -> Result<(), RecordReason> {
 mod tests {
     use bytes::BufMut;
     use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
+    use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
 

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use highwater_record::{BatchKind, CrcSeed, StoredBatch, crc};
 use highwater_types::{LeaderEpoch, Offset, Position, TopicId};
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::compress::snappy_raw;
 use super::*;

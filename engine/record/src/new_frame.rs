@@ -136,7 +136,8 @@ impl NewFrame<'_> {
         fixed: &mut [MaybeUninit<u8>; N],
     ) {
         fixed[..at::TOTAL_LEN].write_copy_of_slice(&self.offset.0.to_be_bytes());
-        for (place, word) in fixed[at::TOTAL_LEN..].chunks_exact_mut(8).zip(words) {
+        let (places, _) = fixed[at::TOTAL_LEN..].as_chunks_mut::<8>();
+        for (place, word) in places.iter_mut().zip(words) {
             place.write_copy_of_slice(&word.to_be_bytes());
         }
         fixed[at::FRAME_CRC..at::KEY_LEN].write_copy_of_slice(&frame_crc.to_be_bytes());

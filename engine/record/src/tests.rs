@@ -5,7 +5,7 @@ use highwater_types::{
     LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId, SegmentNo, TopicId,
 };
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::*;
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
@@ -50,8 +50,8 @@ impl ScramHash {
     }
 
     pub(crate) fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
-        fn tag<M: Mac + hmac::digest::KeyInit>(key: &[u8], message: &[u8]) -> Vec<u8> {
-            let mac = <M as Mac>::new_from_slice(key).expect("HMAC takes a key of any length");
+        fn tag<M: Mac + KeyInit>(key: &[u8], message: &[u8]) -> Vec<u8> {
+            let mac = M::new_from_slice(key).expect("HMAC takes a key of any length");
             mac.chain_update(message).finalize().into_bytes().to_vec()
         }
         match self {

@@ -15,6 +15,9 @@ mod oauth;
 mod plain;
 mod scram;
 
+// It has no code, but selects the features of the dependencies.
+use highwater_features as _;
+
 pub use credential::{Credential, CredentialError, ScramHash};
 pub use credential_id::{CredentialId, CredentialTag};
 pub use error::SaslError;

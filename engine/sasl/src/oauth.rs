@@ -1,15 +1,16 @@
 //! OAUTHBEARER: the client's message, and the validation of the signed JWT in it.
 //!
-//! Source: RFC 7628 (the message), RFC 7519 (claims), RFC 7517 (keys) and KIP-768.
+//! Source: RFC 7628 (the message), RFC 7515 (the signature), RFC 7519 (claims) and KIP-768.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use serde::Deserialize;
 use serde_json::{Map, Value};
-use sha2::{Digest, Sha256};
 
+use self::key::{Algorithm, Key};
 use crate::SaslError;
 use crate::scram::split_gs2_header;
+
+mod key;
 
 /// The message that a client sends.
 #[must_use]
@@ -120,14 +121,6 @@ pub enum JwksError {
 #[derive(Default)]
 pub struct Jwks(Vec<Key>);
 
-struct Key {
-    id: Option<String>,
-    /// [`TokenKey::id`]. An issuer may reuse `id` for another key.
-    hash: u64,
-    algorithms: Vec<Algorithm>,
-    key: DecodingKey,
-}
-
 impl Jwks {
     /// Parses a JSON Web Key Set. Skips keys for encryption, symmetric keys and unknown types.
     ///
@@ -171,71 +164,38 @@ impl Jwks {
         rules: &TokenRules,
         now_ms: i64,
     ) -> Result<Token, TokenError> {
-        let header = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Malformed)?;
-        if has_critical_extension(token) {
+        let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
+        let (header, claims) = signed.rsplit_once('.').ok_or(TokenError::Malformed)?;
+        let header = json_object(header).ok_or(TokenError::Malformed)?;
+        // No extension is supported. Source: RFC 7515, 4.1.11.
+        if header.contains_key("crit") {
             return Err(TokenError::Malformed);
         }
-        // The library checks the signature only: for the claims it would read the system clock.
-        let mut validation = Validation::new(header.alg);
-        validation.required_spec_claims.clear();
-        (validation.validate_exp, validation.validate_aud) = (false, false);
-        let is_named = |key: &Key| header.kid.is_none() || key.id == header.kid;
-        let mut error = TokenError::UnknownKey;
-        for key in &self.0 {
-            if is_named(key) && key.algorithms.contains(&header.alg) {
-                match jsonwebtoken::decode(token, &key.key, &validation) {
-                    Ok(decoded) => return rules.check(&decoded.claims, key, now_ms),
-                    Err(_) => error = TokenError::Signature,
-                }
-            }
-        }
-        Err(error)
+        let header = Header::deserialize(header).map_err(|_| TokenError::Malformed)?;
+        let mut candidates = (self.0.iter())
+            .filter(|key| header.kid.is_none() || key.id == header.kid)
+            .filter(|key| key.allows(header.alg))
+            .peekable();
+        candidates.peek().ok_or(TokenError::UnknownKey)?;
+        let signature = BASE64_URL_SAFE_NO_PAD.decode(signature);
+        let signature = signature.map_err(|_| TokenError::Signature)?;
+        let key = candidates.find(|key| key.verifies(header.alg, signed.as_bytes(), &signature));
+        let key = key.ok_or(TokenError::Signature)?;
+        let claims = json_object(claims).ok_or(TokenError::Malformed)?;
+        rules.check(&claims, key, now_ms)
     }
 }
 
-/// Whether the header requires an extension; none is supported. Source: RFC 7515, 4.1.11.
-fn has_critical_extension(token: &str) -> bool {
-    let header = token
-        .split('.')
-        .next()
-        .and_then(|it| BASE64_URL_SAFE_NO_PAD.decode(it).ok());
-    let header: Option<Value> = header.and_then(|it| serde_json::from_slice(&it).ok());
-    header.is_some_and(|it| it.get("crit").is_some())
+/// The fields of a token's header that select the key.
+#[derive(Deserialize)]
+struct Header {
+    alg: Algorithm,
+    kid: Option<String>,
 }
 
-impl Key {
-    fn parse(json: &Value) -> Option<Self> {
-        use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
-        let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
-        let mut algorithms = match &jwk.algorithm {
-            AlgorithmParameters::RSA(_) => vec![RS256, RS384, RS512, PS256, PS384, PS512],
-            AlgorithmParameters::EllipticCurve(it) if it.curve == EllipticCurve::P256 => {
-                vec![ES256]
-            }
-            AlgorithmParameters::EllipticCurve(it) if it.curve == EllipticCurve::P384 => {
-                vec![ES384]
-            }
-            AlgorithmParameters::OctetKeyPair(_) => vec![EdDSA],
-            // A JWKS is public, so anyone could sign with a symmetric key in it.
-            _ => return None,
-        };
-        if let Some(only) = json["alg"].as_str() {
-            algorithms.retain(|it| only.parse().ok() == Some(*it));
-        }
-        let is_for_signatures = matches!(
-            jwk.common.public_key_use,
-            None | Some(PublicKeyUse::Signature)
-        );
-        let key = DecodingKey::from_jwk(&jwk).ok()?;
-        let public = ["n", "e", "x", "y"].map(|name| json[name].as_str().unwrap_or_default());
-        let digest = Sha256::digest(public.join("."));
-        (is_for_signatures && !algorithms.is_empty()).then_some(Self {
-            id: jwk.common.key_id,
-            hash: u64::from_be_bytes(*digest.first_chunk()?),
-            algorithms,
-            key,
-        })
-    }
+/// Decodes the header or the claims of a token.
+fn json_object(part: &str) -> Option<Map<String, Value>> {
+    serde_json::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
 impl TokenRules {

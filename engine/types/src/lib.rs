@@ -37,6 +37,9 @@ mod topic_id_partition;
 mod transaction;
 mod upgrade_status;
 
+// It has no code, but selects the features of the dependencies.
+use highwater_features as _;
+
 pub use backup::{
     BackupFailure, BackupState, BackupSummary, LogCopy, RunningBackup, Verification, VerifyCursor,
     VerifyStep,

@@ -93,7 +93,7 @@ impl ClientCertVerifier for ClientVerifier {
 fn is_for_server(truststore: &Truststore, chain: &[Certificate], now: UnixTime) -> bool {
     let is_host =
         |it: &GeneralName| matches!(it, GeneralName::DnsName(_) | GeneralName::IpAddress(_));
-    let names = chain[0].fields.get::<SubjectAltName>();
+    let names = chain[0].fields.get_extension::<SubjectAltName>();
     matches!(names, Ok(Some((_, names))) if names.0.iter().any(is_host))
         && truststore.check_chain(chain, Purpose::Server, now).is_ok()
 }

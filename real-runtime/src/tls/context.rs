@@ -162,6 +162,7 @@ impl TlsContext {
         let Validity {
             not_before,
             not_after,
+            ..
         } = self.loaded().validity?;
         let (start, end) = (not_before.to_system_time(), not_after.to_system_time());
         let notice = EXPIRY_NOTICE.min(end.duration_since(start).unwrap_or_default() / 5);
@@ -286,7 +287,7 @@ impl Files {
         let own = Certificate::from_der(&self.keystore.certificates()?[0]).ok();
         Ok(Loaded {
             config,
-            validity: own.map(|parsed| parsed.tbs_certificate.validity),
+            validity: own.map(|parsed| *parsed.tbs_certificate().validity()),
             lists,
             revoked,
         })

@@ -115,7 +115,7 @@ impl VerifiedLists {
         let (mut revoked, mut others): (Vec<_>, Vec<_>) = all.partition(|it| self.revokes(it));
         while let Some(at) = others
             .iter()
-            .position(|it| revoked.iter().any(|ca| ca.subject == it.issuer))
+            .position(|it| revoked.iter().any(|ca| ca.subject() == it.issuer()))
         {
             revoked.push(others.swap_remove(at));
         }
@@ -124,14 +124,14 @@ impl VerifiedLists {
 
     fn revokes(&self, certificate: &TbsCertificate) -> bool {
         self.lists()
-            .filter(|it| it.issuer == certificate.issuer)
+            .filter(|it| it.issuer == *certificate.issuer())
             .flat_map(|it| it.revoked_certificates.iter().flatten())
-            .any(|it| it.serial_number == certificate.serial_number)
+            .any(|it| it.serial_number == *certificate.serial_number())
     }
 
     fn trusts(&self, other: &Authority) -> bool {
         self.authorities.iter().any(|it| {
-            let is_issuer = it.fields.subject == other.fields.issuer;
+            let is_issuer = it.fields.subject() == other.fields.issuer();
             it.is_same(other) || is_issuer && self.is_signed_by(it, &other.encoded)
         })
     }
@@ -156,7 +156,7 @@ impl VerifiedLists {
         let mut candidates = self
             .authorities
             .iter()
-            .filter(|it| it.fields.subject == *issuer)
+            .filter(|it| it.fields.subject() == issuer)
             .peekable();
         if candidates.peek().is_none() {
             return Err(format!(
@@ -186,12 +186,12 @@ impl Authority {
 
     /// Whether both have the same name and key, as a renewed certificate does.
     fn is_same(&self, other: &Self) -> bool {
-        self.fields.subject == other.fields.subject
-            && self.fields.subject_public_key_info == other.fields.subject_public_key_info
+        self.fields.subject() == other.fields.subject()
+            && self.fields.subject_public_key_info() == other.fields.subject_public_key_info()
     }
 
     fn may_sign_lists(&self) -> bool {
-        let usage = self.fields.get::<KeyUsage>();
+        let usage = self.fields.get_extension::<KeyUsage>();
         usage.is_ok_and(|it| it.is_none_or(|(_, usage)| usage.crl_sign()))
     }
 
@@ -201,7 +201,7 @@ impl Authority {
         let content = reader.tlv_bytes()?;
         let algorithm = AnyRef::decode(&mut reader)?.value();
         let signature = BitStringRef::decode(&mut reader)?.raw_bytes();
-        let key = &self.fields.subject_public_key_info;
+        let key = self.fields.subject_public_key_info();
         let key_algorithm = key.algorithm.to_der()?;
         let key_algorithm = AnyRef::from_der(&key_algorithm)?.value();
         let key = key.subject_public_key.raw_bytes();
@@ -244,7 +244,7 @@ impl List {
 fn parse_list(encoded: &[u8]) -> der::Result<TbsCertList> {
     let mut reader = SliceReader::new(AnyRef::from_der(encoded)?.value())?;
     let fields = AnyRef::decode(&mut reader)?;
-    if SliceReader::new(fields.value())?.peek_tag()? == Tag::Integer {
+    if Tag::peek(&SliceReader::new(fields.value())?)? == Tag::Integer {
         return fields.decode_as();
     }
     let with_version = [&x509_cert::Version::V1.to_der()?[..], fields.value()].concat();

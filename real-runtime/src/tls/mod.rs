@@ -22,6 +22,7 @@ mod records;
 mod revocation;
 mod rustls_connection;
 mod session;
+mod stored_name;
 mod stream;
 mod subject;
 #[cfg(all(test, feature = "openssl"))]

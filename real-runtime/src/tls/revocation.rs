@@ -18,6 +18,7 @@ use x509_cert::name::Name;
 use x509_cert::serial_number::SerialNumber;
 
 use super::crl::VerifiedLists;
+use super::stored_name::stored_name;
 
 /// The contents of `ssl.crl.location` and `ssl.truststore.location`.
 #[derive(Debug)]
@@ -55,7 +56,7 @@ impl RevokedSet {
             listed.extend(entries.map(|it| listed_id(&list.issuer, Some(&it.serial_number))));
         }
         for authority in lists.revoked_authorities() {
-            listed.insert(listed_id(&authority.subject, None));
+            listed.insert(listed_id(authority.subject(), None));
         }
         Arc::new(Self {
             entries: truststore.entries().iter().map(entry_id).collect(),
@@ -158,7 +159,9 @@ impl Drop for RevocationWatch {
 pub(super) fn chain_ids(chain: &[Certificate]) -> ChainIds {
     let fields = chain.iter().map(|it| &it.fields);
     let mut revoked_by: Vec<_> = fields
-        .flat_map(|it| [Some(&it.serial_number), None].map(|serial| listed_id(&it.issuer, serial)))
+        .flat_map(|it| {
+            [Some(it.serial_number()), None].map(|serial| listed_id(it.issuer(), serial))
+        })
         .collect();
     revoked_by.sort_unstable();
     revoked_by.dedup();
@@ -171,7 +174,7 @@ pub(super) fn chain_ids(chain: &[Certificate]) -> ChainIds {
 /// Without a `serial`, the id stands for all certificates of `issuer`.
 fn listed_id(issuer: &Name, serial: Option<&SerialNumber>) -> CertificateId {
     let serial = serial.map_or(&[][..], SerialNumber::as_bytes);
-    hash(issuer.to_string().as_bytes(), serial)
+    hash(stored_name(issuer).as_bytes(), serial)
 }
 
 /// A CA is identified by its name and its key, so that renewing its certificate revokes nothing.
@@ -179,8 +182,11 @@ fn entry_id(entry: &Certificate) -> CertificateId {
     if !entry.is_ca() {
         return hash(&entry.encoded, &[]);
     }
-    let key = &entry.fields.subject_public_key_info.subject_public_key;
-    hash(entry.fields.subject.to_string().as_bytes(), key.raw_bytes())
+    let key = &entry.fields.subject_public_key_info().subject_public_key;
+    hash(
+        stored_name(entry.fields.subject()).as_bytes(),
+        key.raw_bytes(),
+    )
 }
 
 /// Specified in `docs/format/sessions.md`.

@@ -22,12 +22,13 @@ const KEYWORDS: [(&str, &str); 9] = [
 
 /// The subject of the DER-encoded `certificate`, such as `CN=ann,O=Acme\, Inc.,C=US`.
 pub(super) fn subject_of(certificate: &[u8]) -> der::Result<String> {
-    let subject = Certificate::parse(certificate)?.fields.subject;
+    let certificate = Certificate::parse(certificate)?;
     let mut names = Vec::new();
-    for name in subject.0.iter().rev() {
-        let attributes: der::Result<Vec<String>> = name.0.iter().map(attribute).collect();
+    for name in certificate.fields.subject().iter_rdn() {
+        let attributes: der::Result<Vec<String>> = name.iter().map(attribute).collect();
         names.push(attributes?.join("+"));
     }
+    names.reverse();
     Ok(names.join(","))
 }
 

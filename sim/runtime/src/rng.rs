@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Infallible, Rng, SeedableRng, TryRng};
 
 thread_local! {
     /// The ChaCha nonce of all streams on this thread.
@@ -30,17 +30,19 @@ impl SimRng {
     }
 }
 
-impl RngCore for SimRng {
-    fn next_u32(&mut self) -> u32 {
-        self.current().next_u32()
+impl TryRng for SimRng {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        self.current().try_next_u32()
     }
 
-    fn next_u64(&mut self) -> u64 {
-        self.current().next_u64()
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        self.current().try_next_u64()
     }
 
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        self.current().fill_bytes(bytes);
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+        self.current().try_fill_bytes(bytes)
     }
 }
 
@@ -65,7 +67,7 @@ pub fn stream(seed: u64, name: &str) -> SimRng {
         None => seed,
     });
     let mut key = [0; 32];
-    for (part, chunk) in key.chunks_exact_mut(8).enumerate() {
+    for (part, chunk) in key.as_chunks_mut::<8>().0.iter_mut().enumerate() {
         let mut hash =
             0xcbf2_9ce4_8422_2325_u64 ^ (part as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         for byte in seed.to_be_bytes().iter().chain(name.as_bytes()) {

@@ -11,7 +11,7 @@ use highwater_runtime::{
     Disk, Kv, KvError, Lock, LogEvent, Net, ObjectError, Objects, ObjectsConfig, Observation, Pool,
     Runtime, RuntimeBackend,
 };
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::disk::SimDisk;
 use crate::executor::Executor;

@@ -12,7 +12,7 @@ use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::{ClientError, KafkaConnection};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, TopicName};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::limits::{self, Item};
 use super::wire::{Request, api_event};

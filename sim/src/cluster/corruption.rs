@@ -92,7 +92,7 @@ fn journal_commits(bytes: &[u8]) -> Vec<u64> {
     let salt = bytes.get(4..12).filter(|salt| *salt != [0; 8]);
     let blocks = (0..)
         .step_by(BLOCK_BYTES)
-        .zip(bytes.chunks_exact(BLOCK_BYTES));
+        .zip(bytes.as_chunks::<BLOCK_BYTES>().0);
     blocks
         .filter(|(_, block)| block.get(4..12) == salt)
         .map(|(at, _)| at)

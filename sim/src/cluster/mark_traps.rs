@@ -6,7 +6,7 @@ use std::sync::{Arc, MutexGuard};
 use highwater_runtime::Lock;
 use highwater_runtime::task::oneshot;
 use highwater_sim_runtime::{SimDisk, SimRng, stream};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::node::Node;
 use crate::exec;

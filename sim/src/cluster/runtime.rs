@@ -13,7 +13,7 @@ use highwater_runtime::{
     Runtime, RuntimeBackend,
 };
 use highwater_sim_runtime::{SimDisk, SimKv, SimNet, SimObjects, SimRng, chance, stream};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::mark_traps::MarkTraps;
 use crate::exec;

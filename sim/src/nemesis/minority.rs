@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_sim_runtime::{Tear, stream};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::{await_metadata_commit, lose_power, trace_fault};
 use crate::cluster::id_of;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use highwater_metadata::state::MetadataState;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::is_retriable;
 use crate::client::route::Router;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_metadata::settings::{Update, broker_key};
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::admin::{BROKER, TOPIC};
 use crate::client::configurer::Configurer;

@@ -15,7 +15,7 @@ use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use highwater_timeline::Subject;
 use kafka_protocol::messages::ApiKey;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::direct::{DirectClient, partition_count, record};
 use crate::client::records::ProducerSequence;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use highwater_metadata::settings::SettingsLimits;
 use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use self::leftover::Leftover;
 use self::plan::Expiring;

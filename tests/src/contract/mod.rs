@@ -16,7 +16,7 @@ use std::future::Future;
 
 use highwater_runtime::Runtime;
 use highwater_sim_runtime::{SimRng, stream};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 pub use worlds::{Real, RealTls, Sim};
 

@@ -59,7 +59,7 @@ impl Queued {
     fn try_add(&self, line: &str, category: Option<Category>) -> bool {
         let (used, amount, max) = self.part(line, category);
         let add = |used| (used + amount <= max).then_some(used + amount);
-        used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+        used.try_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .is_ok()
     }
 

@@ -204,7 +204,7 @@ impl Cursor {
         else {
             return Offset::ZERO;
         };
-        let initial = Some(progress.counted_end).filter(|_| progress.missed_count == 0);
+        let initial = (progress.missed_count == 0).then_some(progress.counted_end);
         let source = self.source.filter(|_| follows_deletions);
         initial
             .max(source.and_then(|source| source.start))

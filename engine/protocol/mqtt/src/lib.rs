@@ -33,6 +33,9 @@ mod types;
 mod unsubscribe;
 mod write;
 
+// It has no code, but selects the features of the dependencies.
+use highwater_features as _;
+
 pub use ack::Ack;
 pub use connack::ConnAck;
 pub use connect::{Connect, Will};

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use highwater_types::BrokerId;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::consensus::{Command, Consensus, InitialState};
 use crate::entry::{Body, Entry, HardState, LogId, Snapshot};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_sim_runtime::{SimRng, Tear, TestRuntime, stream};
 use highwater_types::BrokerId;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::ledger::{TestMachine, Witness};
 use crate::{Change, Options, Quorum, StartMode, Transport};

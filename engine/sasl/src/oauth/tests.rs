@@ -1,7 +1,8 @@
 //! Valid, forged and expired tokens.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
-use jsonwebtoken::{EncodingKey, Header};
+use ring::hmac;
+use ring::signature::Ed25519KeyPair;
 use serde_json::json;
 
 use super::*;
@@ -11,16 +12,18 @@ const PUBLIC_KEY: &str = "iojj3XQJ8ZX9UtstPLpdcspnCb8dlBIb83SIAbQPb1w";
 
 const NOW_MS: i64 = 1_000_000;
 
-/// The Ed25519 key that consists of 32 bytes of value `seed`, in PKCS #8 form.
-fn private_key(seed: u8) -> EncodingKey {
-    let prefix = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-    EncodingKey::from_ed_der(&[&prefix[..], &[seed; 32]].concat())
+fn signed<S: AsRef<[u8]>>(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> S) -> String {
+    let message = [header, claims].map(|it| BASE64.encode(it.to_string()));
+    let message = message.join(".");
+    format!("{message}.{}", BASE64.encode(sign(message.as_bytes())))
 }
 
-fn signed(algorithm: Algorithm, id: &str, key: &EncodingKey, claims: &Value) -> String {
-    let mut header = Header::new(algorithm);
-    header.kid = Some(id.to_owned());
-    jsonwebtoken::encode(&header, claims, key).unwrap()
+/// A token of the private key that consists of 32 bytes of value `seed`.
+fn ed25519(id: &str, seed: u8, claims: &Value) -> String {
+    let key = Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap();
+    signed(&json!({"alg": "EdDSA", "kid": id}), claims, |it| {
+        key.sign(it)
+    })
 }
 
 fn claims() -> Value {
@@ -45,7 +48,7 @@ fn verify(token: &str) -> Result<Token, TokenError> {
 
 #[test]
 fn a_valid_token_names_its_user_until_it_expires() {
-    let token = signed(Algorithm::EdDSA, "ed", &private_key(1), &claims());
+    let token = ed25519("ed", 1, &claims());
     let message = bearer_message(&token);
     let token = verify(bearer_token(&message).unwrap().1).unwrap();
     assert_eq!((&*token.user, token.lifetime_ms), ("ann", 90_000));
@@ -68,7 +71,7 @@ fn each_claim_is_checked() {
     ] {
         let mut claims = claims();
         claims[name] = value;
-        let token = signed(Algorithm::EdDSA, "ed", &private_key(1), &claims);
+        let token = ed25519("ed", 1, &claims);
         assert_eq!(verify(&token), Err(error), "{claims}");
     }
 }
@@ -78,14 +81,11 @@ fn forged_tokens_are_rejected() {
     let payload = BASE64.encode(claims().to_string());
     let unsigned = |header: &str| format!("{}.{payload}.", BASE64.encode(header));
     let hmac = |id, secret: &[u8]| {
-        signed(
-            Algorithm::HS256,
-            id,
-            &EncodingKey::from_secret(secret),
-            &claims(),
-        )
+        let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
+        let header = json!({"alg": "HS256", "kid": id});
+        signed(&header, &claims(), |it| hmac::sign(&key, it))
     };
-    let ed25519 = |id, seed| signed(Algorithm::EdDSA, id, &private_key(seed), &claims());
+    let ed25519 = |id, seed| ed25519(id, seed, &claims());
     for (token, error) in [
         (unsigned(r#"{"alg":"none"}"#), TokenError::Malformed),
         (
@@ -102,5 +102,58 @@ fn forged_tokens_are_rejected() {
         (ed25519("new", 1), TokenError::UnknownKey),
     ] {
         assert_eq!(verify(&token), Err(error), "{token}");
+    }
+}
+
+/// A key of each type, and a token for each algorithm. OpenSSL has signed them.
+const SAMPLES: &str = include_str!("samples.json");
+
+fn verify_sample(keys: &Value, token: &str) -> Result<String, TokenError> {
+    let rules = TokenRules {
+        audiences: Vec::new(),
+        issuer: None,
+        user_claim: "sub".to_owned(),
+        clock_skew_ms: 0,
+    };
+    let jwks = Jwks::parse(keys.to_string().as_bytes()).unwrap();
+    Ok(jwks.verify(token, &rules, NOW_MS)?.user)
+}
+
+#[test]
+fn each_algorithm_verifies_its_own_signature_and_no_other() {
+    let samples: Value = serde_json::from_str(SAMPLES).unwrap();
+    let tokens = samples["tokens"].as_object().unwrap();
+    assert_eq!(tokens.len(), 9);
+    let parts = |token: &Value| {
+        let (message, signature) = token.as_str().unwrap().rsplit_once('.').unwrap();
+        (message.to_owned(), signature.to_owned())
+    };
+    for (algorithm, token) in tokens {
+        for (other, other_token) in tokens {
+            let token = format!("{}.{}", parts(token).0, parts(other_token).1);
+            let expected = (algorithm == other).then(|| "ann".to_owned());
+            let got = verify_sample(&samples, &token);
+            assert_eq!(
+                got,
+                expected.ok_or(TokenError::Signature),
+                "{algorithm}, {other}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_key_verifies_only_for_its_use_and_algorithm() {
+    for (name, value, expected) in [
+        ("use", "sig", Ok("ann".to_owned())),
+        ("alg", "RS256", Ok("ann".to_owned())),
+        ("use", "enc", Err(TokenError::UnknownKey)),
+        ("alg", "PS256", Err(TokenError::UnknownKey)),
+        ("alg", "RSA-OAEP", Err(TokenError::UnknownKey)),
+    ] {
+        let mut samples: Value = serde_json::from_str(SAMPLES).unwrap();
+        samples["keys"][0][name] = json!(value);
+        let token = samples["tokens"]["RS256"].as_str().unwrap();
+        assert_eq!(verify_sample(&samples, token), expected, "{name}: {value}");
     }
 }

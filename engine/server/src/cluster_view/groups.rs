@@ -265,7 +265,7 @@ pub(super) fn describe(
     }
     for (topic, index, member) in assigned(state, &members) {
         let row = rows.entry((&topic.name, index));
-        row.or_insert((topic, None, None)).2 = Some(member).filter(|_| !is_share(&group));
+        row.or_insert((topic, None, None)).2 = (!is_share(&group)).then_some(member);
     }
     let offsets = rows
         .into_iter()

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::SimRng;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::KeyedPlan;
 use crate::client::admin::alter;

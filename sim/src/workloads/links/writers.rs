@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, TransactionalId,
 };
 use kafka_protocol::records::Compression;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::mqtt;
 use super::pair::{LINK, Pair, metadata_of, persist, rng_of};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::stream;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::admin::alter;
 use crate::client::is_retriable;

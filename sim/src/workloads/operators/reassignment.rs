@@ -12,7 +12,7 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::route::Router;
 use crate::client::{is_retriable, wire};

@@ -7,7 +7,7 @@ use highwater_protocol_mqtt::{Ack, Packet, PacketType, QoS, ReasonCode, Version}
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
 use highwater_timeline::Subject;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::{Ledger, PAUSE, REPEAT_COUNT};
 use crate::client::mqtt::{ConnectRequest, MqttSocket};

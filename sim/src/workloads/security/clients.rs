@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::SimRng;
 use highwater_testbed::ClientError;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use self::admin::Admin;
 use self::greedy::GreedyUser;

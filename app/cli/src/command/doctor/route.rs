@@ -382,7 +382,7 @@ fn validity(certificate: &[u8]) -> String {
     let Ok(certificate) = Certificate::from_der(certificate) else {
         return "certificate verified".to_owned();
     };
-    let end = certificate.tbs_certificate.validity.not_after;
+    let end = certificate.tbs_certificate().validity().not_after;
     let end = rfc3339(end.to_unix_duration().as_millis() as i64);
     format!(
         "certificate valid until {}",

@@ -102,8 +102,8 @@ impl Authority {
     /// Reads the CA that [`Authority::generate`] created: the first certificate of its file.
     pub(super) fn load(dir: &Directory) -> Result<Self, Failure> {
         let (certificate, fields) = read_certificate(dir, CA)?;
-        let subject = fields.subject.to_string();
-        let expiry = fields.validity.not_after.to_unix_duration();
+        let subject = fields.subject().to_string();
+        let expiry = fields.validity().not_after.to_unix_duration();
         let params = ca_params(subject.trim_start_matches("CN="), expiry)?;
         Ok(Self {
             issuer: Issuer::new(params, read_key(dir, CA_KEY)?),
@@ -163,7 +163,9 @@ impl Subject {
     /// Reads the key and the hosts of the existing certificate `name`.
     pub(super) fn load(dir: &Directory, name: &str) -> Result<Self, Failure> {
         let file = format!("{name}.pem");
-        let names = read_certificate(dir, &file)?.1.get::<SubjectAltName>();
+        let names = read_certificate(dir, &file)?
+            .1
+            .get_extension::<SubjectAltName>();
         let names = names.map_err(|_| invalid(dir, &file, "a valid certificate"))?;
         let names = names.iter().flat_map(|(_, names)| &names.0);
         Ok(Self {
@@ -242,7 +244,7 @@ fn read_certificate(
 ) -> Result<(CertificateDer<'static>, TbsCertificate), Failure> {
     let der = CertificateDer::from_pem_slice(dir.read(name)?.as_bytes()).ok();
     let parsed = der.as_ref().and_then(|der| Certificate::from_der(der).ok());
-    der.zip(parsed.map(|parsed| parsed.tbs_certificate))
+    der.zip(parsed.map(|parsed| parsed.tbs_certificate().clone()))
         .ok_or_else(|| invalid(dir, name, "a certificate in PEM format"))
 }
 

@@ -1,7 +1,7 @@
 //! Random changes to valid files, which must never cause a panic or an inconsistent result.
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::*;
 

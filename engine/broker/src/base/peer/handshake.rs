@@ -19,7 +19,7 @@ use bytes::Bytes;
 use highwater_protocol_peer::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 use highwater_runtime::{NetError, Runtime, Writer};
 use highwater_types::BrokerId;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
 use super::input::Input;

@@ -1,7 +1,7 @@
 //! Offsets in transactions. The harness compares the state with a replay after every event.
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::world::*;
 use crate::groups::*;

@@ -257,7 +257,7 @@ fn a_power_loss_at_each_step_of_packing_keeps_all_records() {
             sync(&rt, &mut log);
         }
         let rt = rt.power_loss(Tear::default());
-        let (log, _) = open(&rt, Some(checkpoint).filter(|_| seed % 2 == 0), false);
+        let (log, _) = open(&rt, (seed % 2 == 0).then_some(checkpoint), false);
         assert_eq!(records(&log), all, "seed {seed}");
         let files = rt.disk().list("orders-0").expect("it exists");
         assert!(

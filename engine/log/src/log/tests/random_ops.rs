@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_runtime::Kv;
 use highwater_runtime::task::{Either, select_biased};
 use highwater_sim_runtime::{SimRng, Tear, stream};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::model::{Batch, Model};
 use super::*;

@@ -3,7 +3,7 @@
 use highwater_runtime::DiskErrorKind;
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_types::{SegmentBoundary, SegmentNo};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::*;
 use crate::ReplicaError;

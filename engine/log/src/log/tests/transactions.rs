@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_record::{BatchFacts, TransactionMarker, TransactionOutcome};
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::*;
 use crate::{AppendError, ProducerRejection, ReadError};

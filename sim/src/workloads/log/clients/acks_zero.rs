@@ -11,7 +11,7 @@ use bytes::Bytes;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::messages::ApiVersionsRequest;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::{Acks, Producer};
 use crate::exec;

@@ -7,7 +7,7 @@ use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DeleteTopicsRequest;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::admin::create;
 use crate::client::route::Router;

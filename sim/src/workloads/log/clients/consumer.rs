@@ -13,7 +13,7 @@ use highwater_timeline::Actor;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::delete_records::acknowledged_end;
 use super::fence;
@@ -298,7 +298,7 @@ impl Consumer {
                 let Some(partition) = partition else {
                     let why = format!(
                         "Fetch returned unrequested {}-{}",
-                        &*topic.topic, part.partition_index
+                        *topic.topic, part.partition_index
                     );
                     return Err(ClientError::Malformed(why));
                 };

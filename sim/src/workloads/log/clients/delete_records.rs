@@ -10,7 +10,7 @@ use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 use kafka_protocol::messages::{ApiKey, DeleteRecordsRequest};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::route::Router;
 use crate::client::{is_retriable, wire};

@@ -13,7 +13,7 @@ use highwater_sim_runtime::stream;
 use highwater_testbed::ClientError;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::probe::Copies;
 use crate::client::request::{FetchPosition, fetch_request};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::ResponseError;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::offsets::{MAX_TIMESTAMP, list_offset};
 use crate::client::route::Router;

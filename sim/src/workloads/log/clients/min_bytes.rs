@@ -10,7 +10,7 @@ use highwater_testbed::ClientError;
 use highwater_types::{Offset, TopicIdPartition};
 use kafka_protocol::ResponseError;
 use kafka_protocol::records::Compression;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::is_retriable;
 use crate::client::offsets::log_start;

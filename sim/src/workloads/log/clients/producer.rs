@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_sim_runtime::{SimRng, chance, stream};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::client::producer::{Acks, Batch, Delivery, ProduceOptions, Producer};
 use crate::exec;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use highwater_sim_runtime::{chance, stream};
 use highwater_testbed::ClientError;
 use highwater_types::TopicId;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::admin;
 use crate::client::records::{ProducerSequence, decode};

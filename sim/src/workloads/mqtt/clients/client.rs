@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::connection::ClientConnection;
 use super::publisher::Publisher;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_sim_runtime::stream;
 use highwater_timeline::Subject;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::OBSERVE_INTERVAL;
 use crate::client::configurer::Configurer;

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use highwater_protocol_mqtt::{Properties, Property, QoS};
 use highwater_sim_runtime::{SimRng, chance};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::exec;
 use crate::history::{Header, SentRecord, TopicPartition};

@@ -8,7 +8,7 @@ use highwater_protocol_mqtt::{
     Ack, Packet, PacketType, Properties, Property, Publish, QoS, ReasonCode, Version,
 };
 use highwater_sim_runtime::chance;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::client::Context;
 use super::message::{TOPICS, any_qos};

@@ -11,7 +11,7 @@ use highwater_protocol_mqtt::{
 use highwater_sim_runtime::chance;
 use highwater_timeline::Subject;
 use highwater_timeline::text::joined;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::client::Context;
 use super::message::{FILTERS, SHARED_FILTERS, SHARED_TOPICS, UNSHARED_FILTERS, any_qos};

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
     DeleteAclsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
     DescribeUserScramCredentialsRequest, MetadataRequest,
 };
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::acls::{ACLS, FIRST_CHANGING};
 use super::users::{ITERATIONS, PASSWORD_COUNT, PASSWORD_WITH_GRACE, User};

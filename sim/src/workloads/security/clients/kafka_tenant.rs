@@ -13,7 +13,7 @@ use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
 use highwater_types::{Principal, ProducerId};
 use kafka_protocol::messages::MetadataRequest;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::acls::{Access, Resource};
 use super::connection::{Connection, LoginResult, take_records};

@@ -3,7 +3,7 @@
 use highwater_sasl::{Mechanism, ScramClient, ServerSignature, plain_message};
 use highwater_sim_runtime::{SimRng, chance};
 use highwater_testbed::ClientError;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::users::{PASSWORD_COUNT, PASSWORD_WITH_GRACE, User};
 use crate::run::Phase;

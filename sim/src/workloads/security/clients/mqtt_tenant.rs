@@ -10,7 +10,7 @@ use highwater_metadata::acl::Operation;
 use highwater_protocol_mqtt::{QoS, ReasonCode, Version};
 use highwater_sim_runtime::{SimRng, chance, stream};
 use highwater_testbed::ClientError;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::acls::{Access, Resource};
 use super::login::{Login, Recording};

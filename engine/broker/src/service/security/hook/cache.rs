@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_metadata::settings::LoginHookSettings;
 use highwater_runtime::{LruCache, MemoryAccount};
 use highwater_types::MemoryKind;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use super::{Decision, HookRequest};

@@ -167,9 +167,9 @@ impl Balancer<'_> {
     fn move_along(&mut self, path: &[usize], wanted: usize) -> usize {
         let limits = path.iter().step_by(2).map(|edge| self.movable(*edge));
         let moved = limits.fold(wanted, usize::min);
-        for pair in path.chunks_exact(2) {
-            self.allocations[pair[0]].count -= moved;
-            self.allocations[pair[1]].count += moved;
+        for &[giver, taker] in path.as_chunks().0 {
+            self.allocations[giver].count -= moved;
+            self.allocations[taker].count += moved;
         }
         moved
     }

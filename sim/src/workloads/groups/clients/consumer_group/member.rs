@@ -13,7 +13,7 @@ use highwater_timeline::Actor;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::subscription::Subscription;
 use super::{Group, Joined, classic, heartbeat};

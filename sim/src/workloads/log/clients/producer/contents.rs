@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_sim_runtime::{SimRng, chance};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::LogProducer;
 use crate::exec;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_sim_runtime::chance;
 use highwater_testbed::ClientError;
 use kafka_protocol::ResponseError;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::LogProducer;
 use crate::client::producer::LastAcked;

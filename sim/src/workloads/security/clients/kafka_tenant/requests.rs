@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
     DescribeDelegationTokenRequest, ExpireDelegationTokenRequest, FindCoordinatorRequest,
     MetadataRequest, RenewDelegationTokenRequest,
 };
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::KafkaTenant;
 use crate::client::admin::{TOPIC, alter_request};
