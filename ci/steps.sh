@@ -8,8 +8,8 @@ export CARGO_INCREMENTAL=0
 # A test that lacks a prerequisite fails instead of being skipped.
 export HIGHWATER_TEST_NO_SKIP=1
 
-# What ./test installs, beforehand: apt-get cannot run in two steps at once.
-needs() { ci/needs zstd; }
+# What ./test and ci/lint install, beforehand: apt-get cannot run in two steps at once.
+needs() { ci/needs zstd shellcheck; }
 # The table of clients in docs/users/compatibility.md must match the installed versions and the cases.
 install() { tests/clients/setup >/dev/null; tests/clients/table; }
 # One command for each binary, as users build them: Cargo unifies features within a command.
