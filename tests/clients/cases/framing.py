@@ -1,9 +1,9 @@
 """Batches in unusual encodings: once acknowledged, they are readable by every client."""
 
 import gzip
+from compression import zstd
 
 import lz4.frame
-import zstandard
 
 from harness.checks import equal, eventually
 from harness.kafka.record_batch import batch, encode_records, parse, record, varint
@@ -26,12 +26,11 @@ def claim(function):
 def unusual_batches():
     """Returns (name, batch) pairs; each batch has one record whose value is VALUE."""
     plain = encode_records([record(VALUE)])
-    zstd = zstandard.ZstdCompressor().compress
     payloads = [
         ("lz4 with linked blocks", "lz4", lz4.frame.compress(plain)),
         ("lz4 without an end mark", "lz4", lz4.frame.compress(plain, block_linked=False)[:-4]),
         ("two gzip members", "gzip", gzip.compress(plain[:9]) + gzip.compress(plain[9:])),
-        ("two zstd frames", "zstd", zstd(plain[:9]) + zstd(plain[9:])),
+        ("two zstd frames", "zstd", zstd.compress(plain[:9]) + zstd.compress(plain[9:])),
     ]
     batches = [(name, batch(attributes=CODECS[codec], body=raw)) for name, codec, raw in payloads]
     body = b"\0\0\0" + varint(-2) + varint(len(VALUE)) + VALUE + b"\0"

@@ -9,6 +9,7 @@ import random
 import resource
 import struct
 import time
+from compression import zstd
 
 import cramjam
 
@@ -163,9 +164,7 @@ def squeeze_gzip(front, size):
 
 
 def squeeze_zstd(front, size):
-    import zstandard
-
-    packer = zstandard.ZstdCompressor(level=3).compressobj()
+    packer = zstd.ZstdCompressor(level=3)
     out = packer.compress(front)
     for _ in range(size // 1_000_000):
         out += packer.compress(bytes(1_000_000))

@@ -30,6 +30,7 @@ async def main(directory, port):
     await hass.async_start()
     # The form in which a user adds the integration.
     form = await hass.config_entries.flow.async_init("mqtt", context={"source": "user"})
+    form = await hass.config_entries.flow.async_configure(form["flow_id"], {"next_step_id": "broker"})
     answers = {"broker": "127.0.0.1", "port": port, "other_settings": {"set_client_cert": False, "set_ca_cert": "off"}}
     result = await hass.config_entries.flow.async_configure(form["flow_id"], answers)
     assert result["type"] == "create_entry", result
