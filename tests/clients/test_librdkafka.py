@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.apache_kafka import NATIVE_ACCESS
 from harness.plugin import launcher_of
 from harness.ports import accepts
 
@@ -40,15 +41,11 @@ TOOLS = {"kafka-topics.sh": "org.apache.kafka.tools.TopicCommand",
 BUILD = ("./configure --disable-gssapi --disable-curl --disable-optimization --disable-debug-symbols", "make libs",
          "make -C tests build")
 
-# (file, old, new). Kafka 4 rejects segments below 1 MiB too. 0077 then needs more records to fill one.
-# 0081 alters a broker setting of Kerberos, which Highwater does not have.
+# (file, old, new). 0081 alters a broker setting of Kerberos, which Highwater does not have.
 # 0045 expects the topics of a regular expression one heartbeat after the named ones; Highwater assigns both at once.
 ALL_TOPICS = ') {\n                await_assignment("Assignment for topic1, '
 PATCHES = (("0045-subscribe_update.c", "test_consumer_group_protocol_classic()" + ALL_TOPICS, "1" + ALL_TOPICS),
-           ("0081-admin.c", "sasl.kerberos.min.time.before.relogin", "log.segment.delete.delay.ms"),
-           ("0077-compaction.c", "segment.bytes=10000", "segment.bytes=1048576"),
-           ("0077-compaction.c", "partition, 20, 1024", "partition, 1100, 1024"),
-           ("0129-fetch_aborted_msgs.c", '"segment.bytes", "20000"', '"segment.bytes", "1048576"'))
+           ("0081-admin.c", "sasl.kerberos.min.time.before.relogin", "log.segment.delete.delay.ms"))
 
 # 0081 waits for the first rebalance of many groups. The others start a JVM for each of their steps.
 TIMEOUT_MULTIPLIERS = {"0081": 3, "0098": 5, "0109": 3, "0115": 3, "0119": 3}
@@ -85,7 +82,7 @@ def build():
     (suite / "kafka/libs").symlink_to(CACHE / "jars")
     for name, main in TOOLS.items():
         tool = suite / "kafka/bin" / name
-        tool.write_text(f'#!/bin/sh\nexec java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 '
+        tool.write_text(f'#!/bin/sh\nexec java {NATIVE_ACCESS} -XX:+UseSerialGC -XX:TieredStopAtLevel=1 '
                         f'-cp "{CACHE}/jars/*:$CLASSPATH" {main} "$@"\n')
         tool.chmod(0o755)
     stamp.write_text(recipe)

@@ -10,6 +10,8 @@ from .process import Process, run
 CLUSTER_ID = "aGlnaHdhdGVyLXNvdXJjZQ"
 # For a short-lived JVM, which should not spend time on optimising.
 TEST_JVM_FLAGS = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m")
+# Without it, the JVM prints a warning when a codec or RocksDB loads its native library.
+NATIVE_ACCESS = "--enable-native-access=ALL-UNNAMED"
 # As in the server.properties of Kafka's distribution.
 SINGLE_NODE = {"offsets.topic.replication.factor": 1, "transaction.state.log.replication.factor": 1,
                "transaction.state.log.min.isr": 1, "share.coordinator.state.topic.replication.factor": 1,
@@ -30,7 +32,7 @@ def version():
 
 
 def java(*arguments, step="jars"):
-    return ["java", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{jars(step)}/*", *map(str, arguments)]
+    return ["java", NATIVE_ACCESS, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{jars(step)}/*", *map(str, arguments)]
 
 
 def connect_java(*arguments):

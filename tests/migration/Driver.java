@@ -153,7 +153,11 @@ public class Driver {
         for (var future : sent) result.add(future.get().offset());
         for (var fields : request.path("offsets")) {
             var offset = Map.of(partition(fields.get(1).asText()), new OffsetAndMetadata(fields.get(2).asLong()));
-            producer.sendOffsetsToTransaction(offset, new ConsumerGroupMetadata(fields.get(0).asText()));
+            var settings = settings(request);
+            settings.put("group.id", fields.get(0).asText());
+            try (var outsider = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+                producer.sendOffsetsToTransaction(offset, outsider.groupMetadata());
+            }
         }
         if (end.equals("commit")) producer.commitTransaction();
         if (end.equals("abort")) producer.abortTransaction();

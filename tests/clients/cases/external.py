@@ -5,12 +5,14 @@ import re
 import subprocess
 from pathlib import Path
 
+from harness.apache_kafka import NATIVE_ACCESS
+
 from .model import CASES, Case
 
 HERE = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("HIGHWATER_CLIENTS", Path.home() / ".cache/highwater-clients"))
 # Short-lived JVMs: no more threads than needed, no time spent on optimising.
-JAVA = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-Xshare:auto",
+JAVA = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-Xshare:auto", NATIVE_ACCESS,
         "-cp", f"{CACHE}/java-cases:{CACHE}/jars/*"]
 JVM = [*JAVA, "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
 NODE_ENVIRONMENT = {"NODE_PATH": f"{CACHE}/node_modules"}

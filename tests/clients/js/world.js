@@ -2,6 +2,7 @@
 'use strict'
 const { Kafka, logLevel, Partitioners, CompressionTypes, CompressionCodecs } = require('kafkajs')
 const assert = require('assert')
+const zlib = require('zlib')
 const snappy = require('snappyjs')
 const lz4 = require('lz4js')
 
@@ -37,10 +38,9 @@ CompressionCodecs[CompressionTypes.LZ4] = () => ({
   },
   async decompress(buffer) { return Buffer.from(lz4.decompress(buffer)) },
 })
-const zstd = new Promise(resolve => require('zstd-codec').ZstdCodec.run(z => resolve(new z.Simple())))
 CompressionCodecs[CompressionTypes.ZSTD] = () => ({
-  async compress(encoder) { return Buffer.from((await zstd).compress(encoder.buffer)) },
-  async decompress(buffer) { return Buffer.from((await zstd).decompress(buffer)) },
+  async compress(encoder) { return zlib.zstdCompressSync(encoder.buffer) },
+  async decompress(buffer) { return zlib.zstdDecompressSync(buffer) },
 })
 
 let counter = 0
