@@ -26,7 +26,9 @@ class Authority:
         self.directory.mkdir()
         self.key, self.certificate = self.directory / "ca-key.pem", self.directory / "ca.pem"
         openssl("genpkey", *CURVE, "-out", self.key)
-        openssl("req", "-x509", "-key", self.key, "-subj", f"/CN={name}", "-out", self.certificate)
+        # Python's default context rejects a CA without key usages.
+        openssl("req", "-x509", "-key", self.key, "-subj", f"/CN={name}", "-addext", "keyUsage=critical,keyCertSign,cRLSign",
+                "-out", self.certificate)
 
     def issue(self, name, algorithm=CURVE):
         """Returns a PEM file with a key and a certificate for CN=`name`, valid for clients and loopback servers."""
