@@ -116,8 +116,13 @@ fn lz4_blocks_after_the_usual_header_are_read_as_the_frame_decoder_reads_them() 
             );
             let mut scratch = Scratch::new();
             let got = scratch.inflate_all(Codec::Lz4, input, 1 << 20);
-            assert_eq!(got.is_ok(), read.is_ok(), "at {at}");
+            // Unlike the frame decoder, we accept a frame that lacks only its end mark.
+            let lacks_end =
+                matches!(&read, Err(it) if it.kind() == std::io::ErrorKind::UnexpectedEof);
+            assert!(got.is_ok() == read.is_ok() || lacks_end, "at {at}");
             assert!(got.is_err() || scratch.inflated() == expected, "at {at}");
         }
     }
+    let cut = Scratch::new().inflate_all(Codec::Lz4, &frame[..header_len + 9], 1 << 20);
+    assert!(cut.is_err(), "a block is incomplete");
 }

@@ -102,6 +102,10 @@ fn only_one_lz4_frame_of_independent_blocks_is_served_unchanged() {
                 "empty stored block",
                 [blocks, &[0, 0, 0, 0x80], end_mark].concat(),
             ),
+            ("empty stored block with a content size", {
+                let frame = lz4(records, |info| info.content_size(size));
+                [&frame[..frame.len() - 4], &[0, 0, 0, 0x80], end_mark].concat()
+            }),
             (
                 "empty compressed block",
                 [blocks, &[1, 0, 0, 0, 0], end_mark].concat(),
