@@ -62,10 +62,10 @@ fn send(blocks: &Arc<SharedBlocks>, setting: Compression, batches: &[Vec<u8>]) -
     ids
 }
 
-/// Random bytes, half of them 0, and then a run. Only an entropy coder shrinks them much.
+/// Bytes that are 0 or 1 at random, and then a run. Only an entropy coder shrinks them much.
 fn skewed() -> Vec<u8> {
     let rt = TestRuntime::new(1);
-    let random = (0..20_000).map(|_| rt.draw("value").trailing_zeros() as u8);
+    let random = (0..20_000).map(|_| rt.draw("value") as u8 & 1);
     random.chain([7; 100]).collect()
 }
 
