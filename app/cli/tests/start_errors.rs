@@ -237,16 +237,9 @@ highwater: cannot connect to ADDR: connection refused. Is a broker running there
 }
 
 #[test]
-fn a_data_directory_of_a_development_build_is_rejected_unchanged() {
-    insta::assert_snapshot!(rejection_by_all_commands(b"HWDD\x09\0\0\0\x01\0\x01c"), @r#"
-highwater: cannot use data directory DIR: an early development build wrote it: move the data with that build's `highwater export` and this release's `highwater import`, or use an empty directory. Nothing was changed.
-"#);
-}
-
-#[test]
 fn a_data_directory_of_level_1_is_rejected_unchanged() {
     insta::assert_snapshot!(rejection_by_all_commands(b"HWDR\x01\0\0\0\x01"), @r#"
-highwater: cannot use data directory DIR: the cluster level is 1, but this release supports only 2: start all nodes with a build of commit c61bfffa, run `highwater cluster upgrade finalize`, and then return to this release. Nothing was changed.
+highwater: cannot use data directory DIR: the cluster level is 1, but this release supports only 2: no release has written that level. Nothing was changed.
 "#);
 }
 

@@ -158,8 +158,7 @@ pub(crate) fn startup_failed(error: &StartError, dir: &str) -> NodeError {
         StartError::MetadataMissing { .. } => (NodeErrorKind::Corrupt, "Nothing was changed"),
         StartError::RecoveryPending => (NodeErrorKind::Failed, "Run that command again"),
         StartError::Superseded(_) => return rejected(error),
-        StartError::Level(_)
-        | StartError::DataDir(DataDirError::Level(_) | DataDirError::PreRelease) => {
+        StartError::Level(_) | StartError::DataDir(DataDirError::Level(_)) => {
             (NodeErrorKind::Failed, "No log was opened")
         }
         StartError::EmptyMember => (

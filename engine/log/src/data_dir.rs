@@ -85,12 +85,6 @@ pub enum DataDirError {
     /// This release does not support the directory's level. Nothing was written.
     #[error(transparent)]
     Level(#[from] UnsupportedLevel),
-    /// The directory predates the first stable formats. Nothing was written.
-    #[error(
-        "an early development build wrote it: move the data with that build's \
-         `highwater export` and this release's `highwater import`, or use an empty directory"
-    )]
-    PreRelease,
     /// `highwater.meta` is corrupt. Restore it from a backup.
     #[error("file {file:?} is corrupt: restore it from a backup")]
     Corrupt {

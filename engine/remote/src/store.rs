@@ -32,7 +32,6 @@ use crate::cipher::Cipher;
 const STANDALONE_DIR: &str = "standalone";
 const ENCRYPTED_DIR_PREFIX: &str = "encrypted-";
 const MAGIC: &[u8; 4] = b"HWOS";
-const PRE_RELEASE_MAGIC: &[u8; 4] = b"HWOB";
 const VERSION: u8 = 1;
 
 /// The part of an object store that belongs to one cluster. Cheap to clone.
@@ -399,11 +398,6 @@ pub(crate) fn decode<T: Field>(path: &str, bytes: &Bytes) -> Result<T, ObjectErr
             "the object has format version {version}, and this build reads version {VERSION}: use the \
              version of Highwater that wrote it"
         ))),
-        None if intact.is_some() && bytes.starts_with(PRE_RELEASE_MAGIC) => {
-            Err(ObjectErrorKind::Rejected(
-                "an early development build wrote the object: use that build".to_owned(),
-            ))
-        }
         _ => Err(ObjectErrorKind::Corrupt),
     }
 }

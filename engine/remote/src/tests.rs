@@ -156,12 +156,8 @@ fn a_chunk_rejects_a_gap_an_overlap_and_a_corrupt_batch() {
 
 #[test]
 fn an_intact_object_of_another_release_is_rejected_but_not_corrupt() {
-    for (start, expected) in [
-        (b"HWOS\x02", "version 2"),
-        (b"HWOB\x01", "early development build"),
-    ] {
-        let object = [&start[..], &crate::store::checksum("path", start)].concat();
-        let decoded = crate::store::decode::<()>("path", &object.into());
-        assert!(matches!(decoded, Err(ObjectErrorKind::Rejected(why)) if why.contains(expected)));
-    }
+    let start = b"HWOS\x02";
+    let object = [&start[..], &crate::store::checksum("path", start)].concat();
+    let decoded = crate::store::decode::<()>("path", &object.into());
+    assert!(matches!(decoded, Err(ObjectErrorKind::Rejected(why)) if why.contains("version 2")));
 }

@@ -13,11 +13,8 @@ pub struct ClusterLevel(pub u8);
 pub const LEVELS: &[(ClusterLevel, &str, &str)] =
     &[(ClusterLevel::FIRST, "0.2.0", "The first stable formats.")];
 
-/// The last commit that can read level 1, which no release had, and raise it to level 2.
-const LEVEL_1_COMMIT: &str = "c61bfffa";
-
 impl ClusterLevel {
-    /// The level of the first release. Level 1 belonged to development builds.
+    /// The level of the first release.
     pub const FIRST: Self = Self(2);
     /// The highest released level.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
@@ -106,26 +103,7 @@ impl fmt::Display for UnsupportedLevel {
         if *level > supported.max {
             return f.write_str("run a newer release; a finalized upgrade cannot be rolled back");
         }
-        write!(
-            f,
-            "start all nodes with a build of commit {LEVEL_1_COMMIT}, run `highwater cluster \
-             upgrade finalize`, and then return to this release"
-        )
-    }
-}
-
-impl UnsupportedLevel {
-    /// What the operator can do with a backup of this level.
-    #[must_use]
-    pub fn backup_remedy(&self) -> String {
-        if self.level > self.supported.max {
-            return "Use a newer release, or choose a backup from before the upgrade was finalized"
-                .to_owned();
-        }
-        format!(
-            "Restore it with a build of commit {LEVEL_1_COMMIT} and run `highwater cluster upgrade \
-             finalize` there, or choose a newer backup"
-        )
+        f.write_str("no release has written that level")
     }
 }
 

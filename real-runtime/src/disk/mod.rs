@@ -418,12 +418,10 @@ impl DiskBackend for RealDisk {
 pub fn reject_other_release(root: &Path, supported: LevelRange) -> Result<(), OpenError> {
     let content = fs::read(root.join(META_FILE)).unwrap_or_default();
     match stored_node_id(&content, supported) {
-        Err(reason @ (DataDirError::Level(_) | DataDirError::PreRelease)) => {
-            Err(OpenError::OtherRelease {
-                directory: root.to_owned(),
-                reason: Box::new(reason),
-            })
-        }
+        Err(reason @ DataDirError::Level(_)) => Err(OpenError::OtherRelease {
+            directory: root.to_owned(),
+            reason: Box::new(reason),
+        }),
         _ => Ok(()),
     }
 }

@@ -15,7 +15,6 @@ use super::{DataDir, DataDirError, DataDirOptions, META};
 use crate::coding;
 
 const MAGIC: [u8; 4] = *b"HWDR";
-const PRE_RELEASE_MAGIC: [u8; 4] = *b"HWDD";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
@@ -101,9 +100,6 @@ pub(super) fn encode(identity: &Identity) -> Bytes {
 }
 
 pub(super) fn decode(content: &[u8], supported: LevelRange) -> Result<Identity, DataDirError> {
-    if coding::version_and_body(PRE_RELEASE_MAGIC, content).is_some() {
-        return Err(DataDirError::PreRelease);
-    }
     let corrupt = || DataDirError::Corrupt {
         file: META.to_owned(),
     };

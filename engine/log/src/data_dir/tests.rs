@@ -95,7 +95,6 @@ fn a_directory_with_a_file_of_another_release_is_rejected_unchanged() {
     let (level, supported) = (ClusterLevel(9), LevelRange::RELEASED);
     let unknown = |file, magic| (file, magic, DiskError::unknown_format(file).into());
     for (file, magic, expected) in [
-        (META, b"HWDD", DataDirError::PreRelease),
         (META, b"HWDR", UnsupportedLevel { level, supported }.into()),
         unknown(CHECKPOINT, b"HWCP"),
         unknown("incarnations", b"HWIN"),

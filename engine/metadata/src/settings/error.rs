@@ -16,14 +16,6 @@ pub enum SettingError {
         /// The most similar known key, if any is close enough.
         nearest: Option<&'static str>,
     },
-    /// The key sized one part of the memory.
-    #[error(
-        "{key:?} has been removed. Use memory.limit, which limits the memory of the whole broker"
-    )]
-    ReplacedByMemoryLimit {
-        /// The key as given.
-        key: String,
-    },
     /// The key exists in Kafka but not in Highwater.
     #[error(
         "{key:?} is a {level} setting of Kafka that Highwater does not have{}",

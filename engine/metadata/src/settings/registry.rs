@@ -50,10 +50,6 @@ pub fn broker_key(name: &str) -> Result<&'static Key, SettingError> {
     {
         return Ok(key);
     }
-    if super::is_replaced_by_memory_limit(name) {
-        let key = shown_key(name).into_owned();
-        return Err(SettingError::ReplacedByMemoryLimit { key });
-    }
     let mut found = find(broker_keys(), "broker", kafka_only::broker, name);
     // The name that is spelled most like a topic key is often not its broker default.
     if let Err(SettingError::UnknownKey { nearest, .. }) = &mut found

@@ -32,9 +32,10 @@ pub enum RestoreError {
     #[error("the backup has no topic {0:?}. Check the name, or choose another --backup")]
     UnknownTopic(String),
     #[error(
-        "the backup has cluster level {}, but this release supports only {}. {} with --backup; \
-         `highwater backup list --url URL` shows their times",
-        .0.level, .0.supported, .0.backup_remedy()
+        "the backup has cluster level {}, but this release supports only {}. Use a newer release, or \
+         choose a backup from before the upgrade was finalized with --backup; `highwater backup list \
+         --url URL` shows their times",
+        .0.level, .0.supported
     )]
     Level(#[from] UnsupportedLevel),
     #[error(

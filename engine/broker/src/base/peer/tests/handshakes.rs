@@ -297,8 +297,6 @@ fn unauthenticated_connections_close_at_the_first_wrong_byte_or_after_five_secon
             &b"GET / HTTP/1.1\r\n"[..],
             &[0, 0, 0, 40, 0, 18],
             b"HWNODESX",
-            // An early development build.
-            b"HWPEERS\n",
         ] {
             assert_eq!(ends_after(wrong).await, Duration::ZERO);
         }
