@@ -239,14 +239,14 @@ highwater: cannot connect to ADDR: connection refused. Is a broker running there
 #[test]
 fn a_data_directory_of_level_1_is_rejected_unchanged() {
     insta::assert_snapshot!(rejection_by_all_commands(b"HWDR\x01\0\0\0\x01"), @r#"
-highwater: cannot use data directory DIR: the cluster level is 1, but this release supports only 2: no release has written that level. Nothing was changed.
+highwater: cannot use data directory DIR: the cluster level is 1, but this release supports only 2 to 3: no release has written that level. Nothing was changed.
 "#);
 }
 
 #[test]
 fn a_data_directory_of_a_higher_level_is_rejected_unchanged() {
-    insta::assert_snapshot!(rejection_by_all_commands(b"HWDR\x03 and other fields"), @r#"
-highwater: cannot use data directory DIR: the cluster level is 3, but this release supports only 2: run a newer release; a finalized upgrade cannot be rolled back. Nothing was changed.
+    insta::assert_snapshot!(rejection_by_all_commands(b"HWDR\x04 and other fields"), @r#"
+highwater: cannot use data directory DIR: the cluster level is 4, but this release supports only 2 to 3: run a newer release; a finalized upgrade cannot be rolled back. Nothing was changed.
 "#);
 }
 

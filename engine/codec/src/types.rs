@@ -8,6 +8,7 @@ use highwater_types::{
     ProducerEpoch, ProducerId, ProducerIdAndEpoch, ProducerPage, RebalancePhase, ReplicaPosition,
     SaveSession, SealedReport, SealedSegment, SegmentBoundary, SegmentNo, SessionInfo, SessionKey,
     SessionRequest, SessionResponse, SessionWill, TopicId, TopicIdPartition, TransactionSequence,
+    UptimePeriod,
 };
 
 use crate::{converted, fields, tagged};
@@ -26,6 +27,11 @@ fields!(DeletionInputs {
 });
 
 fields!(ClockStep {
+    from_ms: i64,
+    to_ms: i64,
+});
+
+fields!(UptimePeriod {
     from_ms: i64,
     to_ms: i64,
 });

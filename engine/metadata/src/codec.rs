@@ -58,6 +58,7 @@ tagged!(MetadataRecord {
     38 LinkRemoved { id },
     39 MirrorAdded { link, topic, source_id },
     40 LinkProgressed { link, partitions },
+    41 ClusterRan { period },
     255 TestingMarker,
 });
 
@@ -115,6 +116,7 @@ fn is_valid(record: &MetadataRecord) -> bool {
                     .all(|(key, planned)| *key == planned.partition)
         }
         MetadataRecord::AclChanged { acl, .. } => acl.check().is_ok(),
+        MetadataRecord::ClusterRan { period } => period.from_ms <= period.to_ms,
         MetadataRecord::QuotasChanged { entity, values } => values
             .iter()
             .all(|(key, value)| key.check(entity, value.as_f64()).is_ok()),

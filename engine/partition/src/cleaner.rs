@@ -12,6 +12,23 @@ use crate::cleaning_job::CleaningJob;
 use crate::replica_state::ReplicaState;
 use crate::role::Role;
 
+/// What the readers of a partition keep from its compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleaningHold {
+    /// Records from this offset on are not cleaned, unless the leader has cleaned them.
+    pub first_uncleanable: Offset,
+    /// The time in ms that does not count for `delete.retention.ms`, because nobody could read.
+    pub downtime_ms: u64,
+}
+
+impl CleaningHold {
+    /// Keeps nothing.
+    pub const NONE: Self = Self {
+        first_uncleanable: Offset::MAX,
+        downtime_ms: 0,
+    };
+}
+
 /// The result of a cleaning pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PassReport {
@@ -36,11 +53,10 @@ pub struct SegmentTotals {
 
 /// Log compaction.
 impl Partition {
-    /// Returns the dirty ratio in parts per million if a cleaning pass is due. Records from
-    /// `first_uncleanable` on are not cleaned, unless the leader has cleaned them.
-    pub fn cleaning_priority(&self, first_uncleanable: Offset) -> Option<u32> {
+    /// Returns the dirty ratio in parts per million if a cleaning pass is due.
+    pub fn cleaning_priority(&self, hold: CleaningHold) -> Option<u32> {
         let state = self.lock();
-        let limits = state.clean_limits(first_uncleanable)?;
+        let limits = state.clean_limits(hold)?;
         state.log.cleaning_priority(&limits)
     }
 
@@ -58,12 +74,12 @@ impl Partition {
     /// See [`CleanError`]. A corrupt segment has been queued for repair.
     pub async fn clean(
         &self,
-        first_uncleanable: Offset,
+        hold: CleaningHold,
         map_bytes_max: u64,
     ) -> Result<Option<PassReport>, CleanError> {
         let pass = {
             let state = self.lock();
-            let limits = state.clean_limits(first_uncleanable);
+            let limits = state.clean_limits(hold);
             limits.and_then(|limits| {
                 state
                     .log
@@ -104,7 +120,7 @@ impl Partition {
 }
 
 impl ReplicaState {
-    fn clean_limits(&self, first_uncleanable: Offset) -> Option<CleanLimits> {
+    fn clean_limits(&self, hold: CleaningHold) -> Option<CleanLimits> {
         self.log.config().compaction?;
         self.check_may_rewrite().ok()?;
         if self.log.producers().missing_from().is_some() {
@@ -114,9 +130,11 @@ impl ReplicaState {
         let committed = self.offsets.high_watermark;
         let stable = self.offsets.last_stable;
         let stable = match self.role {
-            Role::Leading(_) => stable.min(first_uncleanable),
+            Role::Leading(_) => stable.min(hold.first_uncleanable),
             // Only the leader knows the limit, so a follower goes no further than the others.
-            Role::Following(_) => stable.min(first_uncleanable.max(self.cleaning.replicas.highest)),
+            Role::Following(_) => {
+                stable.min(hold.first_uncleanable.max(self.cleaning.replicas.highest))
+            }
             Role::Idle | Role::Resigned { .. } => return None,
         };
         let mut replicas = self.clean_offsets();
@@ -131,6 +149,7 @@ impl ReplicaState {
             replicas,
             is_replicated: self.role.has_other_replicas(),
             now_ms: self.runtime.wall_ms(),
+            downtime_ms: hold.downtime_ms,
         })
     }
 

@@ -80,7 +80,7 @@ mod truncation;
 mod verification;
 
 pub use append::{Ack, Acks, Appended, AppendedBatches};
-pub use cleaner::{PassReport, SegmentTotals};
+pub use cleaner::{CleaningHold, PassReport, SegmentTotals};
 pub use compaction::CleaningPause;
 pub use data_loss::DataLoss;
 pub use delayed_fetch::{DelayedFetch, Parked, Woken};

@@ -49,7 +49,8 @@ pub struct RestoreOptions {
     pub salvages: bool,
     /// Whether to check first that the logs fit on the disk.
     pub checks_space: bool,
-    /// The cluster levels that the backup may have. The new cluster keeps its level.
+    /// The cluster levels that the backup may have. The new cluster keeps its level, but gets at least
+    /// [`highwater_types::ClusterLevel::UPTIME`].
     pub supported: LevelRange,
 }
 
@@ -68,7 +69,8 @@ pub struct Restored {
     pub metadata: MetadataState,
     /// The size of the local logs, in bytes.
     pub local_len: u64,
-    /// The topics that have chunks beyond `retention.ms`, if no static setting changes that.
+    /// The topics whose oldest chunk is older than `retention.ms` by the clock, if no static setting
+    /// changes that.
     pub expiring_topics: Vec<String>,
     /// The partitions that were salvaged, each with the offset before which its records are lost.
     pub salvaged: Vec<(String, Offset)>,
@@ -196,7 +198,7 @@ pub fn restore<'a>(
             .retry(RETRY_LIMIT, async || tiers.tokens().await)
             .await?;
         let salvaged = skip_damage(&source, &mut contents, options).await?;
-        let plan = RestorePlan::new(contents, options, tier_store)?
+        let plan = RestorePlan::new(contents, backup.started_ms, options, tier_store)?
             .ok_or_else(|| source.corrupt(ObjectId(CONTENTS_DIR, backup.contents)))?;
 
         let transfer = Transfer::new(runtime, &source, &plan, progress);

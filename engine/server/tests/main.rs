@@ -6,6 +6,7 @@ mod browser;
 mod client_limits;
 mod cluster;
 mod cold;
+mod downtime;
 mod failing_disk;
 mod golden;
 mod groups;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{Packet, Properties, Property, Publish, Sender, Version};
 use highwater_testbed::{MqttClient, NodeConfig, TestBroker, TestCluster, TestRuntime, message};
 
-const DAY_MS: i64 = 24 * 3_600_000;
-const SETTLE: Duration = Duration::from_secs(10);
+pub(crate) const DAY_MS: i64 = 24 * 3_600_000;
+pub(crate) const SETTLE: Duration = Duration::from_secs(10);
 const RETENTION: Duration = Duration::from_secs(200);
 const SETTINGS: &[(&str, &str)] = &[
     ("mqtt.listeners", "0.0.0.0:1883"),
@@ -16,7 +16,7 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// Connects with MQTT 5 and a session that never expires.
-async fn connect(world: &TestRuntime, broker: &TestBroker, id: u8) -> MqttClient {
+pub(crate) async fn connect(world: &TestRuntime, broker: &TestBroker, id: u8) -> MqttClient {
     let bytes = [
         &b"\x10\x13\0\x04MQTT\x05\0\0\0\x05\x11\xff\xff\xff\xff\0\x01"[..],
         &[id],
@@ -29,14 +29,14 @@ async fn connect(world: &TestRuntime, broker: &TestBroker, id: u8) -> MqttClient
     client
 }
 
-async fn subscribe_and_leave(world: &TestRuntime, broker: &TestBroker) {
+pub(crate) async fn subscribe_and_leave(world: &TestRuntime, broker: &TestBroker) {
     let mut device = connect(world, broker, b'd').await;
     device.subscribe(&["#"], 1).await;
     device.disconnect().await;
 }
 
 /// Publishes a message to `name` that expires after `seconds`.
-async fn publish(world: &TestRuntime, broker: &TestBroker, name: &str, seconds: u32) {
+pub(crate) async fn publish(world: &TestRuntime, broker: &TestBroker, name: &str, seconds: u32) {
     let mut properties = bytes::BytesMut::new();
     Property::MessageExpiryInterval(seconds).encode(&mut properties);
     let mut client = connect(world, broker, b'p').await;
@@ -53,7 +53,7 @@ async fn waiting(world: &TestRuntime, broker: &TestBroker) -> Vec<String> {
     connect(world, broker, b'd').await.sorted().await
 }
 
-fn stored_count(broker: &TestBroker) -> u64 {
+pub(crate) fn stored_count(broker: &TestBroker) -> u64 {
     let catalog = broker.catalog();
     let offsets = catalog
         .named("mqtt.messages")
@@ -117,20 +117,6 @@ fn a_gateway_that_restarts_twice_without_a_clock_keeps_the_messages_of_its_first
         machine.step_wall_ms(10 * DAY_MS + 240_000);
         world.sleep(SETTLE).await;
         assert_eq!(waiting(&world, &broker).await, ["kept"]);
-    });
-}
-
-#[test]
-fn the_time_during_which_a_broker_is_stopped_counts() {
-    let world = TestRuntime::new(1);
-    world.block_on(async {
-        let broker = start(&world.machine(1)).await;
-        publish(&world, &broker, "old", 3_600).await;
-        let machine = broker.machine().kill();
-        world.sleep(RETENTION).await;
-        let broker = start(&machine).await;
-        world.sleep(SETTLE).await;
-        assert_eq!(stored_count(&broker), 0);
     });
 }
 

@@ -8,15 +8,23 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterLevel(pub u8);
 
-/// The released levels in ascending order, each with its first release and what it adds. The table
+/// The levels in ascending order, each with its first release and what it adds. The table
 /// in the upgrade guide is generated from this one.
-pub const LEVELS: &[(ClusterLevel, &str, &str)] =
-    &[(ClusterLevel::FIRST, "0.2.0", "The first stable formats.")];
+pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
+    (ClusterLevel::FIRST, "0.2.0", "The first stable formats."),
+    (
+        ClusterLevel::UPTIME,
+        "0.3.0",
+        "Time in which the cluster did not run does not count for retention.",
+    ),
+];
 
 impl ClusterLevel {
     /// The level of the first release.
     pub const FIRST: Self = Self(2);
-    /// The highest released level.
+    /// The level at which the metadata has the cluster's [`crate::Uptime`].
+    pub const UPTIME: Self = Self(3);
+    /// The highest level of this release.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
     /// The next level, as the tests of rolling upgrades imagine it: it adds one group setting and
     /// one metadata record. A node supports it only with `testing.cluster.level.max`.

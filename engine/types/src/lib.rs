@@ -36,6 +36,7 @@ pub mod strict_checks;
 mod topic_id_partition;
 mod transaction;
 mod upgrade_status;
+mod uptime;
 
 // It has no code, but selects the features of the dependencies.
 use highwater_features as _;
@@ -90,3 +91,4 @@ pub use share_state::{
 pub use topic_id_partition::TopicIdPartition;
 pub use transaction::{EndTransaction, ProducerIdAndEpoch, TransactionSequence};
 pub use upgrade_status::{NodeRelease, UpgradeBlocker, UpgradeStatus};
+pub use uptime::{Uptime, UptimePeriod};

@@ -318,6 +318,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "A new leader of `__mqtt_retained` charges no one for the messages that it loads."),
     ("retention-bytes-off-by-one", SINGLE_NODE,
         "`retention.bytes` deletes one segment too many."),
+    ("retention-counts-downtime", scenario!("clocks/single-node-starts-a-year-ahead"),
+        "Time in which the cluster did not run counts for `retention.ms`."),
     ("retention-counts-plain-bytes", scenario!("retention/restart-before-packing"),
         "`retention.bytes` counts the files of segments that are not packed yet."),
     ("retention-ms-off-by-one", SINGLE_NODE,

@@ -86,6 +86,17 @@ impl Plan {
         (bound(-1), bound(1))
     }
 
+    /// The earliest time at which the plan sets a wall clock ahead by more than `ms`.
+    pub fn first_step_ahead(&self, ms: u64) -> Option<Duration> {
+        let steps = self.steps.iter().filter(|step| {
+            matches!(
+                step.action,
+                Action::Machine { fault: Fault::ClockStep { by_ms }, .. } if by_ms > ms.cast_signed()
+            )
+        });
+        steps.map(|step| step.at).min()
+    }
+
     /// Whether the plan makes a wall clock jump.
     pub fn steps_clocks(&self) -> bool {
         self.steps.iter().any(|step| {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_types::TopicIdPartition;
+use highwater_types::{CLOCK_TOLERANCE_MS, TopicIdPartition};
 
 use super::Run;
 use crate::cluster::replica::Replica;
@@ -276,7 +276,10 @@ impl Deletable {
         let behind_ms = (1..=run.plan.brokers)
             .map(|node| -errors(node).0)
             .fold(0, i64::max);
-        let is_young = |timestamp: i64| timestamp + retention_ms as i64 > now_ms + ahead_ms;
+        let is_young = |timestamp: i64| {
+            let counted_ms = ahead_ms.min(counted_lead_ms_max(run, partition, timestamp));
+            timestamp + retention_ms as i64 > now_ms + counted_ms
+        };
         let size = size.map_or(String::new(), |size| format!(", and {size}"));
         let stamped = run
             .workloads
@@ -316,6 +319,25 @@ impl Deletable {
         });
         found.map_or(0, |(start, _)| *start)
     }
+}
+
+/// How much older than it is a clock that is ahead may make a producer's record with `timestamp`.
+///
+/// The time that a step skips is downtime (ADR 52). But a record that arrives after the step counts as
+/// made at the step, and the time before the cluster's first start counts in full.
+fn counted_lead_ms_max(run: &Run, partition: TopicPartition, timestamp: i64) -> i64 {
+    let small_ms = SMALL_CLOCK_ERRORS.as_millis() as i64;
+    let first_step = run.plan.first_step_ahead(CLOCK_TOLERANCE_MS);
+    let first_step_ms = first_step.map(|at| EPOCH_MS + at.as_millis() as i64);
+    let has_begun = |step_ms: &i64| {
+        let state = run.cluster.latest_metadata();
+        let first = state.and_then(|state| state.uptime().periods().first().copied());
+        first.is_some_and(|first| first.from_ms <= step_ms + small_ms)
+    };
+    // `youngest_stamped` judges the timestamps of brokers.
+    first_step_ms
+        .filter(|step_ms| partition.topic != MQTT_TOPIC && has_begun(step_ms))
+        .map_or(i64::MAX, |step_ms| small_ms + (timestamp - step_ms).max(0))
 }
 
 /// The timestamp and offset of the newest record that is known to have been stored at `offsets`.

@@ -1,4 +1,4 @@
-//! Sets the clock from which this broker's timestamps come, and records its steps (ADR 52).
+//! Sets the clock from which this broker's timestamps come, and records its steps and the uptime (ADR 52).
 //!
 //! ```text
 //!  the time that the brokers agree on ---------+-- within the tolerance ----------------> set the clock
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_log::ClockReading;
+use highwater_metadata::settings::TESTING_STEPS_ARE_UPTIME;
 use highwater_protocol_peer::ReportClockStep;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{interval, warn};
@@ -20,6 +21,9 @@ use crate::control::controller_client::{CALL_LIMIT, ControllerClient};
 
 /// While records are appended, the stored reading is at most this much older than their timestamps.
 const STORE_INTERVAL: Duration = Duration::from_millis(CLOCK_TOLERANCE_MS / 2);
+
+/// The longest time between two commits of the uptime.
+const UPTIME_INTERVAL_MS_MAX: u64 = 600_000;
 
 /// The task that owns the clock of one broker.
 pub(crate) struct ClockMonitor {
@@ -41,8 +45,9 @@ impl ClockMonitor {
             stored_offsets: None,
         };
         let system_ms = ctx.runtime.system_wall_ms();
-        ctx.runtime
-            .set_wall_ms(this.time_before_step(system_ms).unwrap_or(system_ms));
+        let wall_ms = this.time_before_step(system_ms).unwrap_or(system_ms);
+        ctx.peer_clocks.restart_uptime(wall_ms);
+        ctx.runtime.set_wall_ms(wall_ms);
         this.store_reading().await;
         ctx.runtime.spawn("clock", this.run());
     }
@@ -56,13 +61,47 @@ impl ClockMonitor {
                 to_ms: ctx.peer_clocks.agreed_time_ms(),
             };
             let began = runtime.mono();
-            if step.from_ms.abs_diff(step.to_ms) <= CLOCK_TOLERANCE_MS || self.record(step).await {
+            let is_step = step.from_ms.abs_diff(step.to_ms) > CLOCK_TOLERANCE_MS;
+            if !is_step || self.record(step).await {
+                if is_step && !self.counts_as_uptime(step) {
+                    ctx.peer_clocks.restart_uptime(step.to_ms);
+                }
                 let elapsed_ms = (runtime.mono() - began).as_millis() as u64;
                 runtime.set_wall_ms(step.to_ms.saturating_add_unsigned(elapsed_ms));
                 ctx.peer_clocks.changed.notify_all();
             }
             self.store_reading().await;
+            self.record_uptime().await;
             runtime.sleep(interval::TICK).await;
+        }
+    }
+
+    fn counts_as_uptime(&self, step: ClockStep) -> bool {
+        let statics = self.ctx.metadata.statics();
+        step.from_ms < step.to_ms && statics.value(TESTING_STEPS_ARE_UPTIME) == Some("true")
+    }
+
+    /// Commits this broker's uptime if it is the controller. What a crash leaves uncommitted counts as
+    /// downtime, which only keeps records longer.
+    async fn record_uptime(&self) {
+        let (ctx, state) = (&self.ctx, self.ctx.metadata.state());
+        let current = ctx.peer_clocks.current_uptime();
+        let recorded_ms = state.uptime().recorded_part(current).len_ms();
+        // The interval doubles, so that a broker that never runs for long still records half its time.
+        let interval_ms = recorded_ms.clamp(CLOCK_TOLERANCE_MS, UPTIME_INTERVAL_MS_MAX);
+        if current.len_ms() - recorded_ms >= interval_ms
+            && state.uptime_record(current).is_some()
+            && ctx.metadata.is_controller()
+            && ctx.metadata.has_space()
+        {
+            drop(state);
+            // After a failure, the next tick tries again.
+            timeout(
+                &ctx.runtime,
+                CALL_LIMIT,
+                ctx.metadata.record_uptime(current),
+            )
+            .await;
         }
     }
 

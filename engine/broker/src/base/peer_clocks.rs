@@ -2,12 +2,13 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use highwater_metadata::Metadata;
 use highwater_runtime::task::Notify;
 use highwater_runtime::{Lock, Runtime};
-use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, majority_limit, plant};
+use highwater_types::{BrokerId, CLOCK_TOLERANCE_MS, UptimePeriod, majority_limit, plant};
 
 /// A broker whose clock was read within this time takes part in the choice of a clock without a majority.
 const RECENT: Duration = Duration::from_secs(10);
@@ -21,6 +22,8 @@ pub struct PeerClocks {
     readings: Lock<BTreeMap<BrokerId, Reading>>,
     /// The last time of a majority that this broker has found, or that another has reported.
     last_majority: Lock<Option<Reading>>,
+    /// The time since which this process has run without a step of its clock.
+    running_since_ms: AtomicI64,
     /// Notified after a reading, and after this broker's clock was set to the agreed time.
     pub changed: Notify,
 }
@@ -47,8 +50,28 @@ impl PeerClocks {
             started_at: runtime.mono(),
             readings: Lock::default(),
             last_majority: Lock::default(),
+            running_since_ms: runtime.wall_ms().into(),
             changed: Notify::default(),
         }
+    }
+
+    /// The time that this process has run since its start or the last step of its clock.
+    pub(crate) fn current_uptime(&self) -> UptimePeriod {
+        // In this order: after a step forward, the clock is set last.
+        let to_ms = self.runtime.wall_ms();
+        let from_ms = self.running_since_ms.load(Ordering::SeqCst).min(to_ms);
+        UptimePeriod { from_ms, to_ms }
+    }
+
+    /// Begins a new period of uptime. Called before the clock is set to `wall_ms`.
+    pub(crate) fn restart_uptime(&self, wall_ms: i64) {
+        self.running_since_ms.store(wall_ms, Ordering::SeqCst);
+    }
+
+    /// The cluster's downtime in ms within the last `uptime_ms` of its uptime.
+    pub(crate) fn downtime_ms(&self, uptime_ms: u64) -> u64 {
+        let state = self.metadata.state();
+        state.uptime().downtime_ms(self.current_uptime(), uptime_ms)
     }
 
     /// Records that a response of `broker` has just arrived, with its system's clock `wall_ms` and its

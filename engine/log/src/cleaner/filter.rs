@@ -17,7 +17,8 @@ pub(crate) struct Rules {
     pub(crate) purge_below: Offset,
     /// The record at this offset is kept, even without a key.
     pub(crate) last_committed: Offset,
-    pub(crate) now_ms: i64,
+    /// The latest delete horizon that has passed.
+    pub(crate) purge_ms: i64,
     /// The delete horizon of a batch that has none yet.
     pub(crate) delete_horizon: i64,
     /// Only batches below this offset get a delete horizon. Until every replica has removed the
@@ -90,7 +91,7 @@ impl Filter<'_> {
         let is_aborted = self.aborts.contains(head);
         let is_expired = facts
             .delete_horizon
-            .is_some_and(|horizon| horizon <= rules.now_ms);
+            .is_some_and(|horizon| horizon <= rules.purge_ms);
         let mut delete_horizon = None;
         for frame in batch.verified_frames() {
             let frame = frame?;

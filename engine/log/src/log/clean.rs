@@ -42,7 +42,7 @@ impl Log {
             end: due.end,
             purge_below: planner.purge_below(),
             last_committed: limits.last_committed(),
-            now_ms: limits.now_ms,
+            purge_ms: limits.purge_ms(),
             delete_horizon: limits.now_ms.saturating_add(retention_ms),
             horizon_below: if limits.is_replicated {
                 planner.purge_below()

@@ -21,9 +21,16 @@ pub struct CleanLimits {
     pub is_replicated: bool,
     /// The wall-clock time.
     pub now_ms: i64,
+    /// The time in ms by which every delete horizon is postponed.
+    pub downtime_ms: u64,
 }
 
 impl CleanLimits {
+    /// The latest delete horizon that has passed.
+    pub(super) fn purge_ms(&self) -> i64 {
+        self.now_ms.saturating_sub_unsigned(self.downtime_ms)
+    }
+
     /// The record or marker at this offset is never removed: many consumers know that they have
     /// reached the end only when they get it. In Kafka it is in the active segment, whereas an idle
     /// log rolls here.
@@ -88,7 +95,7 @@ impl<'a> CleanerPlanner<'a> {
             end = end.min(self.limits.replicas.highest).max(dirty_from);
         }
         let may_purge = |first: FirstTombstone| {
-            first.offset < self.purge_below() && first.delete_horizon <= self.limits.now_ms
+            first.offset < self.purge_below() && first.delete_horizon <= self.limits.purge_ms()
         };
         let is_due = end > dirty_from || self.compaction.first_tombstone.is_some_and(may_purge);
         is_due.then_some(CleanableRange {

@@ -48,7 +48,15 @@ pub fn samples() -> Vec<Vec<u8>> {
 
 /// One record of each kind, in an order that can be applied.
 pub(super) fn every_record() -> Vec<MetadataRecord> {
-    [other_records(), link_records()].concat()
+    [other_records(), link_records(), level_3_records()].concat()
+}
+
+pub(super) fn level_3_records() -> Vec<MetadataRecord> {
+    let period = highwater_types::UptimePeriod {
+        from_ms: 1,
+        to_ms: 2,
+    };
+    vec![MetadataRecord::ClusterRan { period }]
 }
 
 pub(super) fn other_records() -> Vec<MetadataRecord> {

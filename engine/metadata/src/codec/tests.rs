@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_golden::{check, line, variant_name};
 use highwater_types::{BrokerId, Offset, TopicId};
 
-use super::fuzz::{every_record, link_records, other_records, sealed};
+use super::fuzz::{every_record, level_3_records, link_records, other_records, sealed};
 use super::*;
 use crate::state::{MetadataState, PartitionState};
 
@@ -36,6 +36,7 @@ fn every_record_and_its_effect_are_golden() {
             )
         });
         records.extend(link_records());
+        records.extend(level_3_records());
         for record in records.into_iter().filter(|record| record.level() <= level) {
             state.apply(&record).expect("they fit");
             let (name, snapshot) = (variant_name(&record), encode_all(level, &state.records()));
@@ -131,6 +132,7 @@ fn a_state_round_trips_through_its_records() {
                 | MetadataRecord::DeletionInputsReported { .. }
                 | MetadataRecord::ClockStepped { .. }
                 | MetadataRecord::ClockRestored { .. }
+                | MetadataRecord::ClusterRan { .. }
                 | MetadataRecord::BackupVerified { .. }
                 | MetadataRecord::TierChanged { .. }
                 | MetadataRecord::BackupsChanged { .. }
@@ -168,6 +170,7 @@ fn well_formed_records_with_invalid_values_are_rejected() {
         match &mut record {
             MetadataRecord::TopicCreated { topic } => Arc::make_mut(topic).name = "../t".into(),
             MetadataRecord::AclChanged { acl, .. } => Arc::make_mut(acl).principal.clear(),
+            MetadataRecord::ClusterRan { period } => period.to_ms = period.from_ms - 1,
             MetadataRecord::RebalanceChanged { rebalance } => {
                 Arc::make_mut(rebalance).goal.throttle = Some(0)
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use highwater_runtime::{error, warn};
 use highwater_types::{
-    BrokerId, ClockStep, DiskProblem, TopicIdPartition, UnsupportedLevel, plant,
+    BrokerId, ClockStep, DiskProblem, TopicIdPartition, UnsupportedLevel, UptimePeriod, plant,
 };
 
 use super::{CommitError, Metadata};
@@ -55,6 +55,7 @@ impl Metadata {
                 draft,
                 MetadataRecord::DeletionInputsReported { broker: id, inputs },
             );
+            self.begin_uptime(draft);
             if let Some(marker) = draft.state().missing_testing_marker() {
                 draft.add(marker);
             }
@@ -263,6 +264,30 @@ impl Metadata {
             Ok(())
         };
         self.run(command).await
+    }
+
+    /// Records that the cluster has run during `period`, if its level allows that.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn record_uptime(&self, period: UptimePeriod) -> Result<(), CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            if let Some(record) = draft.state().uptime_record(period) {
+                draft.add(record);
+            }
+            Ok(())
+        };
+        self.run(command).await
+    }
+
+    /// Adds the first period of the uptime, so that downtime is known as such from now on.
+    pub(super) fn begin_uptime(&self, draft: &mut Draft<'_>) {
+        let now = UptimePeriod::at(self.shared.runtime.wall_ms());
+        if draft.state().uptime().periods().is_empty()
+            && let Some(record) = draft.state().uptime_record(now)
+        {
+            draft.add(record);
+        }
     }
 
     /// Unregisters a broker permanently. Returns `false` if it is not fenced or still has replicas.

@@ -51,6 +51,7 @@ impl Metadata {
                 return Err(FinalizeError::Blocked(level, vec![blocker]));
             }
             draft.add(record);
+            self.begin_uptime(draft);
             if let Some(marker) = draft.state().missing_testing_marker() {
                 draft.add(marker);
             }

@@ -9,6 +9,8 @@ use super::memory_budget::{LIMIT, LIMIT_MIN, THREADS};
 
 const TESTING_STATE: &str = "testing.memory.state.bytes";
 const TESTING_KIND: &str = "testing.memory.kind.bytes";
+/// The test kit sets this key, so that a test can step through days of retention.
+pub const TESTING_STEPS_ARE_UPTIME: &str = "testing.clock.steps.are.uptime";
 
 #[rustfmt::skip]
 pub(super) static BROKER: &[Key] = &[
@@ -17,12 +19,13 @@ pub(super) static BROKER: &[Key] = &[
     key("http.max.connections", Kind::Int { min: 16, max: 768 }, Some("256"), "The maximum number of HTTP connections, of which a quarter may have an API request in progress. A low file descriptor limit reduces it.").at_start(),
 ];
 
-/// The keys that let tests reach the limits with little data. They are accepted, but neither
+/// The keys that let tests reach the limits with little data, or in little time. They are accepted, but neither
 /// described nor suggested.
 #[rustfmt::skip]
 pub(super) static TESTING: &[Key] = &[
     key(TESTING_STATE, long(1 << 10), None, "What state may take, in place of half of `memory.limit`.").at_start(),
     key(TESTING_KIND, long(1 << 16), None, "What the caches, the journal's buffer, and uncommitted MQTT publishes and presence records may each take. Responses may take four times as much.").at_start(),
+    key(TESTING_STEPS_ARE_UPTIME, Kind::Bool, None, "Whether the time that a step of the clock skips counts for `retention.ms` of the records with a producer's timestamp.").at_start(),
 ];
 
 /// The sizes of single parts of the memory, which `memory.limit` has replaced. Older metadata can

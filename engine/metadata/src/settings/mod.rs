@@ -65,6 +65,7 @@ pub use listener_settings::{ListenerError, ListenerSettings};
 pub use majority::{BUDGET_SETTING, MajorityDefaults};
 pub use memory_budget::Machine;
 pub use memory_keys::MemorySettings;
+pub use memory_keys::TESTING_STEPS_ARE_UPTIME;
 pub(crate) use memory_keys::is_replaced_by_memory_limit;
 pub use metrics_keys::{MetricsDetail, MetricsSettings};
 pub use nearest::{is_misspelling, nearest};

@@ -197,6 +197,7 @@ impl MetadataState {
             MetadataRecord::ClockRestored { broker, clock } => {
                 Arc::make_mut(&mut self.clock_history).restore(*broker, clock.clone());
             }
+            MetadataRecord::ClusterRan { period } => Arc::make_mut(&mut self.uptime).add(*period),
             MetadataRecord::ClockStepped { broker, step } => {
                 Arc::make_mut(&mut self.clock_history).add(*broker, *step);
             }
@@ -330,6 +331,8 @@ impl MetadataState {
             let clock = clock.clone();
             records.push(MetadataRecord::ClockRestored { broker, clock });
         }
+        let periods = self.uptime.periods().iter();
+        records.extend(periods.map(|&period| MetadataRecord::ClusterRan { period }));
         records.extend(self.disk_problems.iter().map(|(&broker, &problem)| {
             let problem = Some(problem);
             MetadataRecord::DiskChanged { broker, problem }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, ClockHistory, DeletionInputs};
+use highwater_types::{BrokerId, ClockHistory, ClusterLevel, DeletionInputs, Uptime, UptimePeriod};
 
 use super::{MetadataRecord, MetadataState};
 use crate::settings::{BUDGET_SETTING, MajorityDefaults};
@@ -52,6 +52,18 @@ impl MetadataState {
     #[must_use]
     pub fn clock_history(&self) -> &Arc<ClockHistory> {
         &self.clock_history
+    }
+
+    /// When the cluster has run. It is empty below [`ClusterLevel::UPTIME`].
+    #[must_use]
+    pub fn uptime(&self) -> &Arc<Uptime> {
+        &self.uptime
+    }
+
+    /// The record that adds `period` to the uptime; `None` if the cluster level does not allow it.
+    #[must_use]
+    pub fn uptime_record(&self, period: UptimePeriod) -> Option<MetadataRecord> {
+        (self.level >= ClusterLevel::UPTIME).then_some(MetadataRecord::ClusterRan { period })
     }
 
     /// The startup settings that all brokers use where theirs differ.

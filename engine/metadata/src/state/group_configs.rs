@@ -253,7 +253,7 @@ mod tests {
             ((HEARTBEAT, "4999"), "from 5000 to 15000"),
             ((SESSION, "5000"), "must be smaller than"),
             (("consumer.session.timeout", "5000"), "did you mean"),
-            (("testing.next.level.label", "a"), "needs cluster level 3"),
+            (("testing.next.level.label", "a"), "needs cluster level 4"),
         ] {
             let error = set(&mut state, &settings, pair).expect_err(expected);
             assert!(error.contains(expected), "{error}");

@@ -93,6 +93,7 @@ impl MetadataRecord {
         };
         let level = match self {
             Self::LevelChanged { level } => Some(*level),
+            Self::ClusterRan { .. } => Some(ClusterLevel::UPTIME),
             Self::TestingMarker => Some(ClusterLevel::TESTING),
             Self::TopicCreated { topic } => topic
                 .configs

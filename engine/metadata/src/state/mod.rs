@@ -102,6 +102,7 @@ pub struct MetadataState {
     deletion_reports: deletion_inputs::DeletionReports,
     /// It outlives a broker's removal and a recovery, as the broker's timestamps do.
     clock_history: Arc<highwater_types::ClockHistory>,
+    uptime: Arc<highwater_types::Uptime>,
     mock_key: Option<MockKey>,
     recovery_id: RecoveryId,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,

@@ -7,7 +7,7 @@ use highwater_sasl::MockKey;
 use highwater_types::{
     BackupState, BrokerClock, BrokerId, ClockStep, ClusterLevel, DeletionInputs, DiskProblem,
     Endpoint, LevelRange, Link, LinkId, Offset, Principal, Release, SealedSegment, StoreToken,
-    StoredProgress, Tier, TopicId, TopicIdPartition,
+    StoredProgress, Tier, TopicId, TopicIdPartition, UptimePeriod,
 };
 
 use super::PartitionState;
@@ -131,6 +131,11 @@ pub enum MetadataRecord {
         broker: BrokerId,
         /// Its report, which replaces any earlier one.
         inputs: Arc<DeletionInputs>,
+    },
+    /// The cluster has run during a period, which therefore counts for retention.
+    ClusterRan {
+        /// The period, by the controller's clock.
+        period: UptimePeriod,
     },
     /// A broker's clock was set. The broker follows the step once it has applied this record.
     ClockStepped {
@@ -319,6 +324,7 @@ impl MetadataRecord {
             | Self::DiskChanged { .. }
             | Self::ClockStepped { .. }
             | Self::ClockRestored { .. }
+            | Self::ClusterRan { .. }
             | Self::DeadLetterAuthorChanged { .. }
             | Self::TestingMarker
             | Self::GracePeriodGranted { .. }

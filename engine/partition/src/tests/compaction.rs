@@ -45,7 +45,11 @@ fn a_pass_on_a_nearly_full_disk_writes_only_if_its_output_fits() {
         .volume()
         .reserved_bytes(highwater_runtime::WriteClass::Cleanup);
     rt.sim_disk().set_free(reserve + 500);
-    let failed = rt.block_on(world.at(0).clean(Offset::MAX, world.map_bytes));
+    let failed = rt.block_on(
+        world
+            .at(0)
+            .clean(crate::CleaningHold::NONE, world.map_bytes),
+    );
     assert!(matches!(failed, Err(CleanError::Write(_))), "{failed:?}");
     assert_eq!(rt.marked("cleaner.lacks-space"), 1);
 
@@ -96,7 +100,7 @@ fn a_pause_that_begins_during_a_pass_keeps_the_tombstones() {
     world.advance(DELETE_RETENTION);
     let (rt, partition) = (&world.replicas[0].rt, world.at(0));
     let result = rt.block_on(async {
-        let mut pass = std::pin::pin!(partition.clean(Offset::MAX, 1 << 10));
+        let mut pass = std::pin::pin!(partition.clean(crate::CleaningHold::NONE, 1 << 10));
         let early = highwater_runtime::task::timeout(rt, Duration::ZERO, pass.as_mut());
         assert_eq!(early.await, None);
         let _pause = partition.pause_cleaning();

@@ -9,8 +9,8 @@ use highwater_metadata::{MetadataRecord, MetadataState, PartitionState, StaticSe
 use highwater_remote::BackupContents;
 use highwater_runtime::ObjectsConfig;
 use highwater_types::{
-    CompactionState, Extent, LeaderEpoch, LogCopy, Offset, RemoteLog, Tier, TopicIdPartition,
-    TopicPartition,
+    ClusterLevel, CompactionState, Extent, LeaderEpoch, LogCopy, Offset, RemoteLog, Tier,
+    TopicIdPartition, TopicPartition, UptimePeriod,
 };
 
 use super::{RestoreError, RestoreOptions};
@@ -42,6 +42,7 @@ impl RestorePlan {
     /// Returns `None` if `contents` are invalid. Without a `tier_store`, all records become local ones.
     pub(super) fn new(
         contents: BackupContents,
+        started_ms: i64,
         options: &RestoreOptions,
         tier_store: Option<&ObjectsConfig>,
     ) -> Result<Option<Self>, RestoreError> {
@@ -59,6 +60,7 @@ impl RestorePlan {
             metadata: new_metadata(&old, &copies, options, tier_store),
             logs: BTreeMap::new(),
         };
+        plan.end_uptime(started_ms);
         let statics = StaticSettings::default();
         for (key, mut copy) in copies
             .into_iter()
@@ -117,6 +119,20 @@ impl RestorePlan {
             plan.logs.insert(key, log);
         }
         Ok(Some(plan))
+    }
+
+    /// Makes the time since the start of the backup count as downtime, so that its records keep their age.
+    fn end_uptime(&mut self, started_ms: i64) {
+        let level = self.metadata.level().max(ClusterLevel::UPTIME);
+        let period = UptimePeriod::at(started_ms);
+        for record in [
+            MetadataRecord::LevelChanged { level },
+            MetadataRecord::ClusterRan { period },
+        ] {
+            self.metadata
+                .apply(&record)
+                .expect("the level does not fall");
+        }
     }
 
     /// The root of each tier.

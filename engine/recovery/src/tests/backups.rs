@@ -165,6 +165,19 @@ fn verify_and_restore_name_any_damaged_object() {
 }
 
 #[test]
+fn the_records_of_an_old_backup_keep_their_age_on_disk_and_in_the_tier() {
+    with_backup(async |world, machine, options| {
+        machine.step_wall_ms(8 * 24 * 3_600_000);
+        let restored = restore(machine, &options, &|_, _| true).await;
+        assert_eq!(restored.expect("it is intact").expiring_topics, ["t"]);
+        let settings = [("log.retention.check.interval.ms", "1000")];
+        let broker = TestBroker::start(&machine.kill(), NodeConfig::single_node(&settings)).await;
+        world.sleep(10 * SETTLE).await;
+        assert_eq!(records(world, &broker).await, "abcdefg");
+    });
+}
+
+#[test]
 fn an_interrupted_restore_deletes_its_copies() {
     with_backup(async |world, machine, options| {
         let objects = world.sim_objects();

@@ -105,7 +105,7 @@ fn backup(files: &Files, level: ClusterLevel) {
     let machine = restored_machine(files);
     machine.block_on(Box::pin(async {
         let (broker, mut client) = start(&machine, SETTINGS).await;
-        metadata_and_records(&broker, &mut client, level, 20).await;
+        metadata_and_records(&broker, &mut client, level.max(ClusterLevel::UPTIME), 20).await;
         assert_eq!(
             read_committed(&mut client).await,
             (vec!["committed".to_owned()], false)

@@ -172,8 +172,9 @@ fn print_notes(args: &RestoreArgs, options: &RestoreOptions, restored: &Restored
     }
     if !restored.expiring_topics.is_empty() {
         output::note(&format!(
-            "warning: the broker will delete the records that are older than retention.ms in: {}. \
-             To keep them, see docs/operators/backup.md#old-backups.",
+            "note: the time since the backup does not count for retention.ms, so the records in these \
+             topics keep the age that they had: {}. The broker logs when it will delete them, and how to \
+             do so earlier.",
             restored.expiring_topics.join(", ")
         ));
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use highwater_log::SegmentInfo;
-use highwater_types::{ClockHistory, Offset};
+use highwater_types::{ClockHistory, Offset, Uptime, UptimePeriod, plant};
 
 /// Who makes the timestamps of a topic's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,12 +26,40 @@ pub(crate) struct AgeLimit {
     pub(crate) own_ms: i64,
     pub(crate) source: TimestampSource,
     pub(crate) clocks: Arc<ClockHistory>,
+    /// When the cluster has run, and since when this broker has.
+    pub(crate) uptime: Arc<Uptime>,
+    pub(crate) current: UptimePeriod,
 }
 
 impl AgeLimit {
     /// Returns whether the records below an offset of `segments` are expired, given their largest
     /// timestamp.
     pub(crate) fn for_segments(
+        &self,
+        segments: &[SegmentInfo],
+    ) -> impl Fn(Offset, i64) -> bool + use<> {
+        let (limit, is_old) = (self.clone(), self.by_clock(segments));
+        move |end, max_timestamp| {
+            is_old(end, max_timestamp) && limit.remaining_ms(max_timestamp).is_none()
+        }
+    }
+
+    /// For how many ms more the cluster must run until a record with `timestamp` may be deleted.
+    pub(crate) fn remaining_ms(&self, timestamp: i64) -> Option<u64> {
+        plant!("retention-counts-downtime" => return None);
+        // A timestamp in the future is from a clock that was ahead.
+        let age_ms = self.clocks.age_ms(timestamp, self.own_ms);
+        let made_ms = if timestamp > self.own_ms {
+            self.own_ms.saturating_sub(age_ms)
+        } else {
+            timestamp
+        };
+        let uptime_ms = self.uptime.since_ms(self.current, made_ms);
+        self.retention_ms.checked_sub(uptime_ms)
+    }
+
+    /// Like [`AgeLimit::for_segments`], but downtime counts.
+    pub(crate) fn by_clock(
         &self,
         segments: &[SegmentInfo],
     ) -> impl Fn(Offset, i64) -> bool + use<> {
@@ -55,6 +83,11 @@ impl AgeLimit {
     /// Whether a chunk with this largest timestamp is expired. A tier does not store when its segments
     /// were created.
     pub(crate) fn is_chunk_expired(&self, max_timestamp: i64) -> bool {
+        self.is_chunk_old(max_timestamp) && self.remaining_ms(max_timestamp).is_none()
+    }
+
+    /// Like [`AgeLimit::is_chunk_expired`], but downtime counts.
+    pub(crate) fn is_chunk_old(&self, max_timestamp: i64) -> bool {
         max_timestamp < self.lowest_kept_timestamp()
             || self.exceeds(
                 max_timestamp,
@@ -112,6 +145,8 @@ mod tests {
             own_ms: now * DAY,
             source,
             clocks: Arc::new(clocks),
+            uptime: Arc::default(),
+            current: UptimePeriod::at(now * DAY),
         }
     }
 
@@ -136,6 +171,24 @@ mod tests {
     }
 
     #[test]
+    fn downtime_expires_no_segment_and_no_chunk() {
+        for source in [Producers, Brokers] {
+            let expired = |now| {
+                let mut limit = limit(source, &[], now);
+                // Stopped from day 102 to day 500.
+                Arc::make_mut(&mut limit.uptime).add(UptimePeriod::at(102 * DAY));
+                limit.current.from_ms = 500 * DAY;
+                [
+                    is_expired(&limit, 100, 100),
+                    limit.is_chunk_expired(100 * DAY),
+                ]
+            };
+            assert_eq!([500, 505].map(expired), [[false; 2]; 2]);
+            assert_eq!(expired(506), [true; 2]);
+        }
+    }
+
+    #[test]
     fn a_timestamp_from_a_clock_that_was_ahead_expires_but_that_of_a_producer_does_not() {
         let glitch = [(100, 1_200), (1_200, 100)];
         for source in [Producers, Brokers] {
@@ -153,6 +206,7 @@ mod tests {
             // Another broker has followed its clock back to day 50, and a third clock shows day 80.
             let limit = AgeLimit {
                 own_ms: 101 * DAY,
+                current: UptimePeriod::at(101 * DAY),
                 ..limit(source, &[(100, 50)], 80)
             };
             assert!(!is_expired(&limit, 99, 99));

@@ -23,6 +23,7 @@ use super::reporter::{BudgetReporter, REPORT_LIFETIME};
 use crate::base::catalog::Catalog;
 use crate::base::context::BrokerContext;
 use crate::base::limits::retention_budget::{BudgetState, RetentionBudget, volume_bytes};
+use crate::replicas::jobs::cleaner::cleaning_hold;
 use crate::replicas::key_index::KeyIndex;
 
 /// The bounds of the time between two rounds.
@@ -268,8 +269,9 @@ impl BudgetEnforcer {
 
     fn compacted(&self, partition: &Partition) -> Replica {
         let (epoch, usage) = measure(partition, CountedPlain::All);
-        let is_freeing = self.ctx.settings().cleaner.is_enabled
-            && partition.cleaning_priority(Offset::MAX).is_some();
+        let hold = cleaning_hold(&self.ctx, partition);
+        let is_freeing =
+            self.ctx.settings().cleaner.is_enabled && partition.cleaning_priority(hold).is_some();
         Replica {
             key: partition.key(),
             epoch,

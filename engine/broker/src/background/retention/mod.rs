@@ -9,6 +9,7 @@
 
 mod age_limit;
 mod budget;
+mod downtime_log;
 mod limit_totals;
 pub(crate) mod plan;
 mod reporter;
@@ -25,6 +26,7 @@ use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use self::age_limit::{AgeLimit, TimestampSource};
 use self::budget::BudgetEnforcer;
+use self::downtime_log::DowntimeLog;
 use self::limit_totals::{LimitTotals, local_bytes_max};
 use self::plan::{Cause, Input, TierInput, plan};
 use crate::base::context::BrokerContext;
@@ -41,6 +43,7 @@ pub(crate) struct Retention {
     /// `log.initial.task.delay.ms`, until the first check.
     first_interval: Option<Duration>,
     budget_log: LogLimiter,
+    downtime_log: DowntimeLog,
 }
 
 /// A snapshot of `partition`, without the limits that need a lookup by time or the other partitions.
@@ -72,7 +75,9 @@ pub(crate) fn snapshot(
             // In this order: the history has every step that the clock has taken.
             now_ms: ctx.peer_clocks.deletion_time_ms(),
             own_ms: ctx.runtime.wall_ms(),
+            current: ctx.peer_clocks.current_uptime(),
             clocks: Arc::clone(ctx.metadata.state().clock_history()),
+            uptime: Arc::clone(ctx.metadata.state().uptime()),
             source: timestamp_source(ctx, key, settings),
         }),
         needed_from: ctx.frontends.retention_limit(key),
@@ -128,6 +133,7 @@ impl Retention {
                 .initial_task_delay_ms
                 .map(Duration::from_millis),
             budget_log: LogLimiter::default(),
+            downtime_log: DowntimeLog::default(),
         }
     }
 
@@ -206,6 +212,7 @@ impl Retention {
                         let is_expired = limit.for_segments(&input.segments);
                         input.expired_end = partition
                             .with_log(|log| log.local().end_of_expired_segments(is_expired));
+                        (self.downtime_log).report(&self.ctx, partition, limit, &input);
                     }
                     self.age_tiered(partition, settings, &mut input);
                     self.delete(partition, epoch, &input);

@@ -121,6 +121,7 @@ impl MetadataPublisher {
             | MetadataRecord::DeletionInputsReported { .. }
             | MetadataRecord::ClockStepped { .. }
             | MetadataRecord::ClockRestored { .. }
+            | MetadataRecord::ClusterRan { .. }
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::RebalanceChanged { .. }
             | MetadataRecord::DecommissionChanged { .. }

@@ -128,6 +128,7 @@ impl MetadataPublisher {
             | MetadataRecord::DeletionInputsReported { .. }
             | MetadataRecord::ClockStepped { .. }
             | MetadataRecord::ClockRestored { .. }
+            | MetadataRecord::ClusterRan { .. }
             | MetadataRecord::AclChanged { .. }
             | MetadataRecord::CredentialChanged { .. }
             | MetadataRecord::UsersInitialized

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_log::CleanError;
-use highwater_partition::{Partition, PassReport, ReadySet};
+use highwater_partition::{CleaningHold, Partition, PassReport, ReadySet};
 use highwater_runtime::{Backoff, info, warn};
 
 use super::{Attempt, Outcome, PartitionJob};
@@ -41,16 +41,16 @@ impl PartitionJob for LogCleaner {
         if !topic.settings.cleanup_policy.compact || !self.ctx.settings().cleaner.is_enabled {
             return None;
         }
-        partition.cleaning_priority(self.ctx.frontends.retention_limit(partition.key()))
+        partition.cleaning_priority(cleaning_hold(&self.ctx, partition))
     }
 
     /// Runs one pass.
     async fn run(&self, partition: &Arc<Partition>, attempt: Attempt) -> Outcome {
         let (ctx, name) = (&self.ctx, partition.name());
         let (runtime, began) = (&ctx.runtime, ctx.runtime.mono());
-        let retention_limit = ctx.frontends.retention_limit(partition.key());
+        let hold = cleaning_hold(ctx, partition);
         let map_bytes_max = ctx.settings().cleaner.map_bytes_max;
-        match partition.clean(retention_limit, map_bytes_max).await {
+        match partition.clean(hold, map_bytes_max).await {
             Ok(None) => Outcome::Skipped,
             Ok(Some(report)) => {
                 let (counters, duration) = (&ctx.counters.cleaner, runtime.mono() - began);
@@ -80,6 +80,16 @@ impl PartitionJob for LogCleaner {
                 Outcome::Failed
             }
         }
+    }
+}
+
+/// What the readers of `partition` keep from its compaction.
+pub(crate) fn cleaning_hold(ctx: &BrokerContext, partition: &Partition) -> CleaningHold {
+    let compaction = partition.with_log(|log| log.config().compaction);
+    let retention_ms = compaction.map_or(0, |config| config.delete_retention_ms);
+    CleaningHold {
+        first_uncleanable: ctx.frontends.retention_limit(partition.key()),
+        downtime_ms: ctx.peer_clocks.downtime_ms(retention_ms),
     }
 }
 

@@ -73,6 +73,7 @@ fn clean(rt: &TestRuntime, log: &mut TestLog, now_ms: i64) {
             highest: Offset::ZERO,
         },
         is_replicated: false,
+        downtime_ms: 0,
         now_ms,
     };
     let mut pass = log
@@ -257,6 +258,7 @@ fn a_timestamp_after_the_roll_does_not_extend_the_minimum_lag() {
             committed: log.end(),
             replicas: CleanOffsets::default(),
             is_replicated: false,
+            downtime_ms: 0,
             now_ms,
         };
         log.cleaning_priority(&limits).is_some()

@@ -34,7 +34,8 @@ fn a_crash_at_any_moment_of_a_pass_loses_no_value_and_revives_none() {
             let mut world = due_for_everything(seed);
             let (rt, end) = (world.replicas[0].rt.clone(), world.at(0).offsets().end);
             let partition = Arc::clone(world.at(0));
-            let mut pass = Box::pin(async move { partition.clean(Offset::MAX, 1 << 10).await });
+            let mut pass =
+                Box::pin(async move { partition.clean(crate::CleaningHold::NONE, 1 << 10).await });
             let is_done = rt.block_on(timeout(&rt, moment, pass.as_mut())).is_some();
             let tear = Tear {
                 unit: 64,
@@ -75,7 +76,7 @@ fn a_pass_stops_at_corruption_and_queues_the_segment_for_repair() {
     write_segment(&mut world, &["a=2"]);
     let (rt, partition) = (&world.replicas[0].rt, world.at(0));
     assert!(rt.sim_disk().corrupt("orders-0/1.msg", 133 + 39, 0));
-    let result = rt.block_on(partition.clean(Offset::MAX, 1 << 10));
+    let result = rt.block_on(partition.clean(crate::CleaningHold::NONE, 1 << 10));
     assert!(matches!(result, Err(CleanError::Read(_))), "{result:?}");
     assert_eq!(partition.take_suspects(), [SegmentNo(1)].into());
     assert_eq!(world.files(0), ["0.msg", "1.msg", "2.msg"]);

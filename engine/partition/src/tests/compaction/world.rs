@@ -228,7 +228,7 @@ impl World {
     }
 
     pub(super) fn clean(&self, at: usize) -> Option<PassReport> {
-        let pass = self.at(at).clean(Offset::MAX, self.map_bytes);
+        let pass = self.at(at).clean(crate::CleaningHold::NONE, self.map_bytes);
         let report = self.replicas[at]
             .rt
             .block_on(pass)
