@@ -43,6 +43,7 @@
 //! | 3 | `clients::quotas` | client quotas, connection limits by address |
 //! | 2 | `clients::accepted` | the TLS handshake of a client connection |
 //! | 2 | `clients::proxy_protocol` | the header with which a load balancer passes on the address of a client |
+//! | 2 | `base::known_readers` | the positions of the readers that default limits yield to |
 //! | 1 | `base::context` | the handles and snapshots that all services share |
 //! | 0 | `base::peer` | connections and calls between brokers |
 //! | 0 | `base::frontend` | the interface to the front ends |
@@ -74,6 +75,7 @@ pub use base::counters::{BrokerCounters, CleanerCounters, ListenerCounters};
 pub use base::frontend::Frontend;
 pub use base::limits::disk_space::DiskSpace;
 pub use base::limits::evictor::{Evictor, IdleEntry};
+pub use base::limits::link_backlog::LinkBacklog;
 pub use base::limits::memory_pool::{MemoryHolder, MemoryPool, Reservation};
 pub use base::limits::ownerless_retained::OwnerlessRetained;
 pub use base::limits::request_memory::{Next, PartialRequest, RequestMemory};

@@ -17,6 +17,8 @@ use crate::role::Role;
 pub struct CleaningHold {
     /// Records from this offset on are not cleaned, unless the leader has cleaned them.
     pub first_uncleanable: Offset,
+    /// Tombstones and markers from this offset on are kept, because a link has not copied them.
+    pub first_uncopied: Offset,
     /// The time in ms that does not count for `delete.retention.ms`, because nobody could read.
     pub downtime_ms: u64,
 }
@@ -25,6 +27,7 @@ impl CleaningHold {
     /// Keeps nothing.
     pub const NONE: Self = Self {
         first_uncleanable: Offset::MAX,
+        first_uncopied: Offset::MAX,
         downtime_ms: 0,
     };
 }
@@ -140,6 +143,7 @@ impl ReplicaState {
         let mut replicas = self.clean_offsets();
         replicas.highest = replicas.highest.max(self.cleaning.requested_below);
         plant!("purges-without-agreement" => replicas.lowest = Offset::MAX);
+        replicas.lowest = replicas.lowest.min(hold.first_uncopied);
         if self.cleaning.is_paused() {
             replicas.lowest = Offset::ZERO;
         }

@@ -33,6 +33,10 @@ message! {
 
     /// Requests what only the receiver knows about its health, and about the topics that it leads.
     key 304, version 5: DescribeBrokerHealth {} -> (BrokerHealth, TopicHealth);
+
+    /// Requests what waits for push links on the receiver's volume, unless they all keep up. It is sent
+    /// from cluster level 3 on.
+    key 308, version 1: DescribeLinkBacklog {} -> Option<BacklogHealth>;
 }
 
 /// By share group and partition: how many offsets after the start offset are accepted, rejected or
@@ -117,6 +121,21 @@ encoded! {
         pub problem_count: u64,
         /// The first few of those partitions and topics.
         pub first_problems: Vec<Detail>,
+    }
+}
+
+encoded! {
+    /// The records on one broker's volume that wait for push links.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct BacklogHealth {
+        /// Their size.
+        pub bytes: u64,
+        /// The topics whose links lag, or whose writers are held back.
+        pub topics: Vec<String>,
+        /// The seconds until writers are held back; `None` if the backlog does not grow.
+        pub seconds_left: Option<u64>,
+        /// Whether writers are held back.
+        pub holds_writers_back: bool,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Links between two clusters, in virtual time. The simulator covers faults.
 
+mod backlog;
 mod mirror;
 mod pull;
 mod push;

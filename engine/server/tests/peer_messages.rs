@@ -42,13 +42,26 @@ fn every_message_has_its_golden_bytes() {
     ]
     .concat()
     .concat();
-    sample::check(&samples, "peer-server");
+    sample::check(&samples, "peer-server", ClusterLevel::FIRST);
+}
+
+#[test]
+fn the_messages_of_level_3_have_their_golden_bytes() {
+    let backlog = BacklogHealth {
+        bytes: 1,
+        topics: vec!["t".into()],
+        seconds_left: Some(2),
+        holds_writers_back: true,
+    };
+    let request = DescribeLinkBacklog {};
+    let samples = exchange(request, [None, Some(backlog)]);
+    sample::check(&samples, "peer-level-3", ClusterLevel::UPTIME);
 }
 
 /// No handler table has both the peer and the admin requests, so this reads their declarations.
 #[test]
 fn every_declared_request_has_a_sample() {
-    let files = ["peer-core", "peer-server"]
+    let files = ["peer-core", "peer-server", "peer-level-3"]
         .map(|it| highwater_golden::read(ClusterLevel::LATEST, it))
         .concat();
     let requests = files

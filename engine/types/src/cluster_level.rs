@@ -15,14 +15,15 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
     (
         ClusterLevel::UPTIME,
         "0.3.0",
-        "Time in which the cluster did not run does not count for retention.",
+        "Time in which the cluster did not run does not count for retention. Health reports the backlog of push links on every broker.",
     ),
 ];
 
 impl ClusterLevel {
     /// The level of the first release.
     pub const FIRST: Self = Self(2);
-    /// The level at which the metadata has the cluster's [`crate::Uptime`].
+    /// The level at which the metadata has the cluster's [`crate::Uptime`], and brokers ask each other
+    /// for the backlog of push links.
     pub const UPTIME: Self = Self(3);
     /// The highest level of this release.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;

@@ -322,6 +322,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "Time in which the cluster did not run counts for `retention.ms`."),
     ("retention-counts-plain-bytes", scenario!("retention/restart-before-packing"),
         "`retention.bytes` counts the files of segments that are not packed yet."),
+    ("retention-ignores-links", scenario!("links/push-outlasts-the-budget"),
+        "The default retention budget deletes records that a push link has not sent."),
     ("retention-ms-off-by-one", SINGLE_NODE,
         "`retention.ms` deletes one segment too many."),
     ("retention-trusts-own-clock", scenario!("clocks/leader-far-ahead"),

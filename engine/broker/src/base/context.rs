@@ -23,6 +23,7 @@ use crate::base::counters::BrokerCounters;
 use crate::base::frontend::Frontends;
 use crate::base::limits::disk_space::DiskSpace;
 use crate::base::limits::group_writes::GroupWrites;
+use crate::base::limits::link_backlog::SharedLinkBacklog;
 use crate::base::limits::ownerless_retained::OwnerlessRetained;
 use crate::base::limits::producer_usage::ProducerUsage;
 use crate::base::limits::rejected_topics::RejectedTopics;
@@ -67,6 +68,7 @@ pub(crate) struct BrokerContext {
     pub(crate) disk_space: DiskSpace,
     pub(crate) rejected_topics: RejectedTopics,
     pub(crate) budget: RetentionBudget,
+    pub(crate) link_backlog: SharedLinkBacklog,
     pub(crate) peer_clocks: PeerClocks,
     pub(crate) producer_usage: ProducerUsage,
     pub(crate) request_memory: RequestMemory,
@@ -146,6 +148,7 @@ impl BrokerContext {
             counters: BrokerCounters::default(),
             rejected_topics: RejectedTopics::default(),
             budget: RetentionBudget::default(),
+            link_backlog: SharedLinkBacklog::default(),
             stopping: AtomicBool::new(false),
         })
     }

@@ -5,6 +5,7 @@ pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod counters;
 pub(crate) mod frontend;
+pub(crate) mod known_readers;
 pub(crate) mod limits;
 pub(crate) mod peer;
 pub(crate) mod peer_clocks;

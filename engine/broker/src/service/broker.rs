@@ -25,6 +25,7 @@ use crate::base::catalog::{Catalog, PartitionLookupError};
 use crate::base::context::BrokerContext;
 use crate::base::counters::BrokerCounters;
 use crate::base::limits::disk_space::DiskSpace;
+use crate::base::limits::link_backlog::LinkBacklog;
 use crate::base::limits::ownerless_retained::OwnerlessRetained;
 use crate::base::limits::request_memory::RequestMemory;
 use crate::base::limits::response_memory::ResponseMemory;
@@ -271,6 +272,11 @@ impl Broker {
     /// Which writes the free disk space admits.
     pub fn disk_space(&self) -> &DiskSpace {
         &self.ctx.disk_space
+    }
+
+    /// The local records that wait for push links, as of the last round of retention.
+    pub fn link_backlog(&self) -> LinkBacklog {
+        self.ctx.link_backlog.get()
     }
 
     /// The state of the retention budget.

@@ -93,7 +93,7 @@ impl From<ProduceError> for BatchRejection {
 impl WireCode for highwater_broker::access::AppendRejection {
     fn wire(&self) -> ResponseError {
         match self {
-            Self::DiskFull => ResponseError::KafkaStorageError,
+            Self::DiskFull | Self::AwaitsLink => ResponseError::KafkaStorageError,
             Self::TooLarge(_) => ResponseError::MessageTooLarge,
             // Producers treat a sequence error as fatal, so it must not be returned.
             Self::LeaseExpired => ResponseError::NotLeaderOrFollower,

@@ -107,6 +107,8 @@ pub struct TopicSettings {
     pub retention_bytes: Option<u64>,
     /// `retention.ms`; `None` for no limit, as on a topic that does not delete.
     pub retention_ms: Option<u64>,
+    /// Whether neither the topic nor a broker setting sets that time.
+    pub has_default_retention_ms: bool,
     /// `segment.bytes`.
     pub segment_bytes: u64,
     /// `segment.compression`: `Producer`, `Zstd` or `Uncompressed`.
@@ -384,6 +386,8 @@ impl Layers<'_> {
                 && self.topic_value("retention.bytes", overrides).source == super::Source::Default,
             retention_bytes: limit("retention.bytes").filter(|_| deletes),
             retention_ms: limit("retention.ms").filter(|_| deletes),
+            has_default_retention_ms: self.topic_value("retention.ms", overrides).source
+                == super::Source::Default,
             segment_bytes: count("segment.bytes").min(
                 tiering
                     .and_then(|limits| limits.segment_bytes_max())

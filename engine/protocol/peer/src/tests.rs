@@ -27,7 +27,11 @@ fn decode_fetched(bytes: Bytes) -> Result<Vec<PartitionFetchResponse>, BadReason
 
 #[test]
 fn every_message_has_its_golden_bytes() {
-    sample::check(&samples(), "peer-core");
+    sample::check(
+        &samples(),
+        "peer-core",
+        highwater_types::ClusterLevel::FIRST,
+    );
 }
 
 #[test]

@@ -77,6 +77,8 @@ pub(super) struct ClusterFacts {
     pub slow_disks: SlowDisks,
     /// The names of the links that have recently missed offsets, with their number.
     pub missed_by_links: Vec<(String, u64)>,
+    /// The brokers on which push links lag.
+    pub link_backlogs: Vec<(BrokerId, crate::peer::BacklogHealth)>,
 }
 
 /// The partitions, topics or settings that have one problem.

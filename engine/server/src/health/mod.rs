@@ -11,6 +11,7 @@
 mod dead_letters;
 mod facts;
 mod limits;
+mod link_backlog;
 mod links;
 mod monitor;
 mod remote;

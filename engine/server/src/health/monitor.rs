@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::join;
 use highwater_broker::access::{Router, rejected_topics};
 use highwater_broker::{Broker, HostedPartition, Security};
 use highwater_frontend_kafka::KafkaFrontend;
@@ -19,14 +20,18 @@ use highwater_protocol_admin::health::DescribeHealth;
 use highwater_protocol_peer::{Handlers, Request};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::{BrokerId, plant};
+use highwater_types::{BrokerId, ClusterLevel, plant};
 
 use super::facts::{BrokerFacts, Brokers, ClusterFacts, Facts, TopicReports};
+use super::link_backlog;
 use super::links::{self, MissedOffsets};
 use super::remote::BackupFacts;
 use super::rules::assess;
 use super::{Report, TlsProbe, limits, retention, security, tls};
-use crate::peer::{BrokerHealth, DescribeBrokerHealth, FailingBridge, TopicHealth};
+use crate::peer::{
+    BacklogHealth, BrokerHealth, DescribeBrokerHealth, DescribeLinkBacklog, FailingBridge,
+    TopicHealth,
+};
 
 /// The pause between two polls of the other brokers.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,6 +71,7 @@ struct PollResponse {
     requested_at: Duration,
     health: Arc<BrokerHealth>,
     topics: Arc<TopicHealth>,
+    link_backlog: Option<BacklogHealth>,
 }
 
 struct CachedReport {
@@ -102,6 +108,9 @@ impl Monitor {
     pub(crate) fn add_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
         handlers.add(self, async |this, _, _: DescribeBrokerHealth| {
             Ok((this.local_health(), this.topic_health()))
+        });
+        handlers.add(self, async |this, _, _: DescribeLinkBacklog| {
+            Ok(link_backlog::local_health(&this.broker))
         });
         handlers.add(self, async |this, _, _: DescribeHealth| {
             // The status is `down` whatever the others report, and most of them would time out.
@@ -192,7 +201,15 @@ impl Monitor {
             .map(|it| it.id)
             .collect();
         self.responses.lock().retain(|id, _| others.contains(id));
-        let received = self.call_each(&others, DescribeBrokerHealth {}).await;
+        let has_backlogs = self.broker.level() >= ClusterLevel::UPTIME
+            && (metadata.state().links().iter()).any(|link| link.definition.is_push());
+        let linking = if has_backlogs { &others[..] } else { &[] };
+        let (received, backlogs) = join(
+            self.call_each(&others, DescribeBrokerHealth {}),
+            self.call_each(linking, DescribeLinkBacklog {}),
+        )
+        .await;
+        let mut backlogs = BTreeMap::from_iter(backlogs);
         let mut responses = self.responses.lock();
         for (id, (health, topics)) in received {
             let previous = responses.get(&id);
@@ -208,6 +225,7 @@ impl Monitor {
                     requested_at: began,
                     health,
                     topics: Arc::new(topics),
+                    link_backlog: backlogs.remove(&id).flatten(),
                 };
                 responses.insert(id, response);
             }
@@ -243,10 +261,12 @@ impl Monitor {
         let is_unfenced = |id| state.broker(id).is_some_and(|it| !it.fenced);
         let mut brokers = Brokers::new();
         let mut topics = TopicReports::new();
+        let mut backlogs = BTreeMap::new();
         for (id, response) in &*self.responses.lock() {
             if response.requested_at >= since && is_unfenced(*id) {
                 brokers.insert(*id, Arc::clone(&response.health));
                 topics.insert(*id, Arc::clone(&response.topics));
+                backlogs.extend(response.link_backlog.clone().map(|backlog| (*id, backlog)));
             }
         }
         self.count_offline_replicas();
@@ -273,6 +293,9 @@ impl Monitor {
             self.missed_offsets
                 .lock()
                 .observe(&metadata.state(), &self.links.statuses(), now);
+        let own_backlog = link_backlog::local_health(&self.broker);
+        backlogs.extend(own_backlog.map(|backlog| (metadata.broker(), backlog)));
+        cluster.link_backlogs = backlogs.into_iter().collect();
         let own = BrokerFacts::of(&self.broker);
         plant!("health-ignores-isolation" => cluster.lacks_controller = false);
         plant!("health-ignores-isolation" => let own = with_valid_lease(own));

@@ -7,7 +7,9 @@ use highwater_types::BrokerId;
 
 use super::Status::{self, Degraded, Down, Warning};
 use super::facts::{Affected, BrokerFacts, ClusterFacts, Facts, VOTERS_MIN, id_list};
-use super::{Report, dead_letters, limits, links, remote, retention, security, tls, unmappable};
+use super::{
+    Report, dead_letters, limits, link_backlog, links, remote, retention, security, tls, unmappable,
+};
 use crate::peer::BrokerHealth;
 
 /// Whether a broker serves clients. Problems of other brokers or of single partitions do not count:
@@ -100,6 +102,9 @@ pub(super) fn assess(facts: &Facts) -> Report {
     dead_letters::assess(&facts.topics, &mut report);
     unmappable::assess(&facts.topics, &mut report);
     links::assess(&facts.topics, &facts.cluster.missed_by_links, &mut report);
+    for (id, backlog) in &facts.cluster.link_backlogs {
+        link_backlog::assess(*id, backlog, &mut report);
+    }
     for (id, health) in &facts.brokers {
         assess_broker(*id, health, &mut report);
         retention::assess_space(*id, health, &mut report);

@@ -22,17 +22,17 @@ use crate::support::quotas::{TOPIC, configure};
 use crate::support::share_admin::call;
 use crate::support::{KafkaClient, TestBroker, batch_of, name};
 
-const SITE: u8 = 1;
-const HUB: u8 = 9;
-const MESSAGES: &str = "mqtt.messages";
+pub(super) const SITE: u8 = 1;
+pub(super) const HUB: u8 = 9;
+pub(super) const MESSAGES: &str = "mqtt.messages";
 
-struct Node {
-    broker: TestBroker,
-    client: KafkaClient,
+pub(super) struct Node {
+    pub(super) broker: TestBroker,
+    pub(super) client: KafkaClient,
 }
 
 impl Node {
-    async fn start(machine: &TestRuntime, node: u8, settings: &[(&str, &str)]) -> Self {
+    pub(super) async fn start(machine: &TestRuntime, node: u8, settings: &[(&str, &str)]) -> Self {
         let settings = [&[("mqtt.listeners", "0.0.0.0:1883")], settings].concat();
         let mut config = NodeConfig::single_node(&settings);
         config.broker.endpoints[0].host = format!("10.0.0.{node}");
@@ -41,7 +41,7 @@ impl Node {
         Self { broker, client }
     }
 
-    async fn admin<R: Request>(&self, request: R) -> Response<R> {
+    pub(super) async fn admin<R: Request>(&self, request: R) -> Response<R> {
         let router = Router::shared(Arc::clone(self.broker.server().broker()));
         router.call_local(request).await
     }
@@ -67,7 +67,7 @@ impl Node {
         added.expect("the link is valid");
     }
 
-    async fn produce(&mut self, values: &[&str]) {
+    pub(super) async fn produce(&mut self, values: &[&str]) {
         self.client.auto_create("t").await;
         assert_eq!(
             self.client.produce("t", &batch_of(values)).await.error_code,
@@ -81,13 +81,13 @@ impl Node {
         self.broker.server().links().statuses().remove(0)
     }
 
-    async fn values(&mut self) -> Vec<String> {
+    pub(super) async fn values(&mut self) -> Vec<String> {
         let records = self.client.read("t", 0).await.into_iter();
         records.map(|(_, value)| value).collect()
     }
 
     /// The records in the first fetch from partition 0.
-    async fn records(&mut self, topic: &str) -> Vec<WireRecord> {
+    pub(super) async fn records(&mut self, topic: &str) -> Vec<WireRecord> {
         self.client.send_fetch(topic, 0, 0).await;
         let wire = self
             .client
@@ -114,7 +114,7 @@ impl Node {
         );
     }
 
-    async fn mqtt_client(&self) -> MqttClient {
+    pub(super) async fn mqtt_client(&self) -> MqttClient {
         let connect = b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01c";
         let connect = Packet::decode(connect, Version::V311, Sender::Client).expect("it is valid");
         let mut client = MqttClient::open(self.broker.machine(), &self.broker.mqtt_address()).await;

@@ -386,7 +386,7 @@ impl WorkloadPlan for LinksPlan {
             .collect()
     }
 
-    fn configure(&self, _: &Plan, setup: &mut Setup) {
+    fn configure(&self, plan: &Plan, setup: &mut Setup) {
         setup.has_replicated_defaults = true;
         setup.further_clients += 10;
         setup.hubs = u16::from(self.mqtt);
@@ -395,6 +395,9 @@ impl WorkloadPlan for LinksPlan {
             .extend(self.login.map(|_| Protocol::Kafka));
         setup.compacted_topics.push(TABLE);
         setup.shortened_topics.push(SHORT);
+        if plan.has_small_volume() {
+            setup.shortened_topics.push(crate::history::MQTT_TOPIC_NAME);
+        }
         setup.copies_garbage = self.is_pull() && self.garbles();
     }
 

@@ -22,6 +22,7 @@ use super::plan::usage::LogUsage;
 use super::reporter::{BudgetReporter, REPORT_LIFETIME};
 use crate::base::catalog::Catalog;
 use crate::base::context::BrokerContext;
+use crate::base::known_readers::Awaited;
 use crate::base::limits::retention_budget::{BudgetState, RetentionBudget, volume_bytes};
 use crate::replicas::jobs::cleaner::cleaning_hold;
 use crate::replicas::key_index::KeyIndex;
@@ -249,7 +250,9 @@ impl BudgetEnforcer {
         }
         (state.throttled, state.warn_before) = (throttled, warn_before);
         state.used_bytes = plan.used_bytes;
-        self.is_throttled = plan.is_throttled || !state.throttled.is_empty();
+        // A link can hold writers back for days.
+        let is_brief = |key: &TopicIdPartition| !ctx.link_backlog.holds_back(*key);
+        self.is_throttled = plan.is_throttled || state.throttled.iter().any(is_brief);
         over_budget
     }
 
@@ -258,8 +261,14 @@ impl BudgetEnforcer {
         let is_freeing = partition.free_deleted_segments();
         let (epoch, mut usage) = measure(partition, self.counted_plain(partition));
         usage.index_bytes = self.index_bytes(partition, &usage);
+        let (ctx, key) = (&self.ctx, partition.key());
+        let awaited = (ctx.catalog().with_id(key.topic)).map_or_else(Awaited::default, |topic| {
+            Awaited::of(ctx, key, &topic.settings)
+        });
         Replica {
-            key: partition.key(),
+            key,
+            awaited_from: awaited.despite_budget,
+            holds_writers_back: ctx.link_backlog.holds_back(key),
             epoch,
             usage,
             is_freeing,
@@ -277,6 +286,8 @@ impl BudgetEnforcer {
             epoch,
             usage,
             is_freeing,
+            awaited_from: Offset::MAX,
+            holds_writers_back: false,
             leader: self.leader(partition),
         }
     }

@@ -5,12 +5,14 @@
 //!  the budget, after appends ------+--> plan --> leader: advance the log start offset
 //!  the tier, after uploads --------+        '--> uploader: expire chunks
 //!  what the front ends need -------+
+//!  what push links wait for -------+
 //! ```
 
 mod age_limit;
 mod budget;
 mod downtime_log;
 mod limit_totals;
+mod link_backlog;
 pub(crate) mod plan;
 mod reporter;
 
@@ -28,14 +30,17 @@ use self::age_limit::{AgeLimit, TimestampSource};
 use self::budget::BudgetEnforcer;
 use self::downtime_log::DowntimeLog;
 use self::limit_totals::{LimitTotals, local_bytes_max};
+use self::link_backlog::BacklogEnforcer;
 use self::plan::{Cause, Input, TierInput, plan};
 use crate::base::context::BrokerContext;
+use crate::base::known_readers::Awaited;
 use crate::replicas::key_index::KeyIndex;
 
 /// The retention task of one broker.
 pub(crate) struct Retention {
     ctx: Arc<BrokerContext>,
     budget: BudgetEnforcer,
+    backlog: BacklogEnforcer,
     checked_at: Duration,
     /// When the limits in bytes are next applied while space is short.
     size_check_at: Duration,
@@ -81,6 +86,7 @@ pub(crate) fn snapshot(
             source: timestamp_source(ctx, key, settings),
         }),
         needed_from: ctx.frontends.retention_limit(key),
+        awaited: Awaited::of(ctx, key, settings),
         tier,
         ..Input::default()
     }
@@ -125,6 +131,7 @@ impl Retention {
         Self {
             ctx: Arc::clone(ctx),
             budget: BudgetEnforcer::new(ctx, key_index),
+            backlog: BacklogEnforcer::default(),
             checked_at: ctx.runtime.mono(),
             size_check_at: Duration::ZERO,
             totals: LimitTotals::default(),
@@ -144,6 +151,7 @@ impl Retention {
         while !ctx.is_stopping() {
             drop(ctx.budget.changed.take());
             self.totals.round(&ctx);
+            self.backlog.round(&ctx);
             self.round();
             let pause = self.budget.pause();
             let longest = pause.end.min(self.time_to_check());

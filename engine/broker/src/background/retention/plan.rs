@@ -1,5 +1,6 @@
 //! Decides which records of a partition are deleted, on disk and in its tier.
 
+pub(super) mod backlog;
 pub(super) mod budget;
 pub(super) mod fit;
 pub(super) mod usage;
@@ -8,6 +9,7 @@ use highwater_log::SegmentInfo;
 use highwater_types::{Extent, Offset, RemoteLog, plant};
 
 use super::age_limit::AgeLimit;
+use crate::base::known_readers::Awaited;
 
 /// A leader's log and its limits. An offset of 0 deletes nothing.
 #[derive(Debug, Default)]
@@ -26,6 +28,8 @@ pub(crate) struct Input {
     pub(crate) over_budget_end: Offset,
     /// A front end needs the records from this offset on.
     pub(crate) needed_from: Offset,
+    /// What the default limits keep for known readers.
+    pub(crate) awaited: Awaited,
     /// Set if the partition has or gets tiered records.
     pub(crate) tier: Option<TierInput>,
 }
@@ -60,10 +64,13 @@ pub(crate) struct Plan {
 
 /// Applies all limits. The partition then deletes only what is committed.
 pub(crate) fn plan(input: &Input) -> Plan {
-    let segments = &input.segments;
-    let mut wanted = (input.over_budget_end, Cause::Budget)
+    let (segments, awaited) = (&input.segments, input.awaited);
+    let mut wanted = (
+        input.over_budget_end.min(awaited.despite_budget),
+        Cause::Budget,
+    )
         .max((end_over_size(segments, input.bytes_max), Cause::Size))
-        .max((input.expired_end, Cause::Time));
+        .max((input.expired_end.min(awaited.despite_age), Cause::Time));
     plant!("retention-bytes-off-by-one" =>
         if wanted.1 == Cause::Size { wanted.0 = one_segment_further(input, wanted.0) });
     plant!("retention-ms-off-by-one" =>
@@ -92,6 +99,7 @@ pub(crate) fn plan(input: &Input) -> Plan {
         awaits_frontend: input.needed_from.max(input.start) < end,
         tier: Expiry {
             age_limit: input.age_limit.clone(),
+            awaited_from: awaited.despite_age,
             size_max: input
                 .bytes_max
                 .map(|bytes_max| bytes_max.saturating_sub(untiered_bytes)),
@@ -115,6 +123,8 @@ fn end_over_size(segments: &[SegmentInfo], bytes_max: Option<u64>) -> Offset {
 /// `retention.ms` and `retention.bytes`, for the chunks of one tier.
 pub(crate) struct Expiry {
     age_limit: Option<AgeLimit>,
+    /// The age limit keeps the records from this offset on.
+    awaited_from: Offset,
     /// `retention.bytes`, less the local bytes after the tier.
     size_max: Option<u64>,
 }
@@ -124,6 +134,7 @@ impl Expiry {
     pub(crate) fn is_due(&self, chunk: &Extent, rest: u64) -> bool {
         self.age_limit
             .as_ref()
+            .filter(|_| chunk.end <= self.awaited_from)
             .is_some_and(|limit| limit.is_chunk_expired(chunk.max_timestamp))
             || self.size_max.is_some_and(|size_max| rest >= size_max)
     }
@@ -178,6 +189,22 @@ mod tests {
             })
         });
         assert_eq!(starts, [40, 30, 20, 10, 0]);
+    }
+
+    #[test]
+    fn each_limit_stops_at_the_segment_that_its_readers_await() {
+        let starts = [(15, 25), (25, 9), (9, 9), (40, 9)].map(|(budget, age)| {
+            start(&Input {
+                expired_end: Offset(30),
+                over_budget_end: Offset(30),
+                awaited: Awaited {
+                    despite_budget: Offset(budget),
+                    despite_age: Offset(age),
+                },
+                ..input()
+            })
+        });
+        assert_eq!(starts, [20, 20, 0, 30]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 pub(crate) mod disk_space;
 pub(crate) mod evictor;
 pub(crate) mod group_writes;
+pub(crate) mod link_backlog;
 pub(crate) mod memory_pool;
 pub(crate) mod ownerless_retained;
 pub(crate) mod producer_usage;

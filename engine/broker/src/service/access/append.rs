@@ -26,6 +26,11 @@ pub enum AppendRejection {
     /// Retry once the operator or retention has freed space.
     #[error("the disk is nearly full: free space or delete records")]
     DiskFull,
+    /// Retry once a push link has sent more, or the operator has made room.
+    #[error(
+        "the disk is nearly full of records that wait for a push link: see `highwater link status`"
+    )]
+    AwaitsLink,
     /// The batch cannot be replicated; a retry fails too.
     #[error(
         "the batch takes {0} bytes when stored, over the limit of {STORED_BYTES_MAX}: send smaller \
@@ -65,6 +70,9 @@ pub fn append_to_leader(
 ) -> Result<Appended, AppendRejection> {
     if broker.disk_is_full() {
         return Err(AppendRejection::DiskFull);
+    }
+    if broker.ctx.link_backlog.holds_back(partition.key()) {
+        return Err(AppendRejection::AwaitsLink);
     }
     append_with_space(broker, partition, settings, batch, original, acks, sender)
 }

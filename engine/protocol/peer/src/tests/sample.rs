@@ -5,6 +5,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{BadReason, DecodeError, Field, Input, Output, Request};
+use highwater_types::ClusterLevel;
 
 /// An encoded value.
 #[derive(Clone)]
@@ -56,8 +57,8 @@ where
     std::iter::once(request).chain(responses).collect()
 }
 
-/// Checks that `samples` have the bytes in the golden `file`, and are rejected if truncated or extended.
-pub(crate) fn check(samples: &[Sample], file: &str) {
+/// Checks that `samples` have the bytes in the golden `file` of each level from `first_level` on, and are rejected if truncated or extended.
+pub(crate) fn check(samples: &[Sample], file: &str, first_level: ClusterLevel) {
     for Sample {
         name,
         bytes,
@@ -76,9 +77,10 @@ pub(crate) fn check(samples: &[Sample], file: &str) {
         let longer = [&bytes[..], &[0]].concat();
         assert_eq!(reason(longer.into()), Err(BadReason::Left(1)), "{name}");
     }
-    highwater_golden::check(file, |_| {
+    highwater_golden::check(file, |level| {
         samples
             .iter()
+            .filter(|_| level >= first_level)
             .map(|it| highwater_golden::line(&it.name, &it.bytes))
             .collect()
     });

@@ -18,7 +18,7 @@ use crate::workloads::links::ledger::{CommittedLog, Kind};
 use crate::workloads::links::operator::is_oversized;
 use crate::workloads::links::pair::{LINK, Pair, ledger_of, metadata_of};
 use crate::workloads::links::plan::LinkStep;
-use crate::workloads::links::topics::{consume, key_of, partition_count, prefix_of};
+use crate::workloads::links::topics::{SHORT, consume, key_of, partition_count, prefix_of};
 
 const ORIGIN: &str = "highwater.origin";
 const OFFSET: &str = "highwater.offset";
@@ -224,6 +224,11 @@ impl Pushed<'_> {
             None => return failure(INTEGRITY, format!("{name} has no offset {offset}")),
         };
         let mut expected = self.consumed.get(&offset).unwrap_or(&entry.record).clone();
+        // Only a consumer gets the fields of an MQTT message as headers, and the budget has deleted this one.
+        if &*self.log.topic == MQTT_TOPIC_NAME && !self.consumed.contains_key(&offset) {
+            expected.headers.clone_from(&record.headers);
+            expected.headers.retain(|(name, _)| name != PATH);
+        }
         if was_pushed_to(&self.log.topic, &expected) {
             return failure(
                 LOOPS,
@@ -349,6 +354,13 @@ impl Pushed<'_> {
                     return Err(Failure::safety(
                         property,
                         format!("{name} has {record}, which the destination lacks"),
+                    ));
+                }
+                // Only this topic has a limit of its own, and gets DeleteRecords requests.
+                if !self.log.topic.ends_with(SHORT) {
+                    return Err(Failure::safety(
+                        "default limits delete nothing that a push link waits for",
+                        format!("{name} has deleted {record}, which the destination lacks"),
                     ));
                 }
                 self.pair.mark("workload.link-push-missed");

@@ -49,6 +49,10 @@ pub(crate) struct Replica {
     pub(crate) usage: LogUsage,
     /// Whether it is about to free space: files wait for their removal, or a cleaning pass is due.
     pub(crate) is_freeing: bool,
+    /// The budget keeps the records from this offset on, for a known reader.
+    pub(crate) awaited_from: Offset,
+    /// Whether those records leave too little of this broker's volume.
+    pub(crate) holds_writers_back: bool,
     pub(crate) leader: Option<Leader>,
 }
 
@@ -193,8 +197,8 @@ fn own_plan(input: &BudgetInput) -> BudgetPlan {
         deletes || awaits_cleaner || input.messages.iter().any(|replica| replica.is_freeing);
     // A full disk rejects the publishes instead.
     let is_throttled = is_freeing && input.is_short && !input.is_full;
-    for plan in &mut replicas {
-        plan.limits.is_throttled = is_throttled;
+    for (replica, plan) in input.replicas().zip(&mut replicas) {
+        plan.limits.is_throttled = is_throttled || replica.holds_writers_back;
     }
     replicas.extend(compacted);
     BudgetPlan {
@@ -220,7 +224,12 @@ fn plan_trimmed(budget: u64, replicas: &[Replica]) -> Vec<ReplicaPlan> {
             budget,
             replica.usage.segment_bytes(budget, replicas.len()),
         );
-        (plan.limits.delete_before, plan.limits.warn_before) = (now[at], next[at].max(now[at]));
+        // The other replicas lose no more than if this one had deleted what it keeps.
+        let ends = replica.usage.sealed.iter().map(|(end, _)| *end);
+        let deletable = ends.take_while(|end| *end <= replica.awaited_from).last();
+        let deletable = deletable.unwrap_or(Offset::ZERO);
+        plan.limits.delete_before = now[at].min(deletable);
+        plan.limits.warn_before = next[at].max(now[at]).min(deletable);
         ReplicaPlan {
             pressure: Some(pressure),
             ..plan
@@ -292,6 +301,8 @@ mod tests {
                 ..LogUsage::default()
             },
             is_freeing: false,
+            awaited_from: Offset::MAX,
+            holds_writers_back: false,
             leader: Some(Leader {
                 reports: Vec::new(),
                 inspected: Offset::MAX,
@@ -314,6 +325,17 @@ mod tests {
             .iter()
             .map(|replica| replica.delete_before.0)
             .collect()
+    }
+
+    #[test]
+    fn what_a_reader_awaits_displaces_no_other_replica_and_delays_no_publisher() {
+        let mut input = input(1_000);
+        input.messages.push(replica(1));
+        input.messages[0].awaited_from = Offset(2);
+        assert_eq!(deleted(&mut BudgetPlanner::default(), &input), [2, 5]);
+        input.messages.pop();
+        (input.budget, input.is_short, input.messages[0].awaited_from) = (500, true, Offset::ZERO);
+        assert!(!BudgetPlanner::default().plan(&input).is_throttled);
     }
 
     #[test]

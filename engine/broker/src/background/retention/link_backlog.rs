@@ -1,0 +1,73 @@
+//! Measures the records that wait for push links, and holds their writers back before the volume is full.
+
+use highwater_partition::Partition;
+use highwater_runtime::{LogLimiter, WriteClass, warn};
+use highwater_types::Offset;
+
+use super::plan::backlog::{BacklogPlanner, LinkedReplica};
+use crate::base::context::BrokerContext;
+use crate::base::known_readers::Awaited;
+use crate::base::limits::link_backlog::LinkBacklog;
+
+/// Carries out the [`BacklogPlanner`]'s plan.
+#[derive(Default)]
+pub(super) struct BacklogEnforcer {
+    planner: BacklogPlanner,
+    log: LogLimiter,
+}
+
+impl BacklogEnforcer {
+    pub(super) fn round(&mut self, ctx: &BrokerContext) {
+        let state = ctx.metadata.state();
+        if !state.links().iter().any(|link| link.definition.is_push()) {
+            self.planner = BacklogPlanner::default();
+            ctx.link_backlog.set(LinkBacklog::default());
+            return;
+        }
+        let mut replicas = Vec::new();
+        for topic in ctx.catalog().topics() {
+            for partition in topic.online_partitions() {
+                let position = Awaited::unlimited_from(ctx, partition.key(), &topic.settings);
+                if position < Offset::MAX {
+                    // A writer can fill a small volume between two ticks.
+                    partition.subscribe(&ctx.budget.changed);
+                    replicas.push(measure(partition, position));
+                }
+            }
+        }
+        let (now, room) = (
+            ctx.runtime.mono(),
+            ctx.disk_space.volume().room(WriteClass::Records),
+        );
+        let backlog = self.planner.plan(now, room, &replicas);
+        let (holds_back, mib) = (!backlog.held_back.is_empty(), backlog.bytes >> 20);
+        if !ctx.link_backlog.set(backlog) && holds_back && self.log.allows(now) {
+            ctx.runtime.mark("link.writers-held-back");
+            warn!(
+                ctx.runtime,
+                "{mib} MiB of records wait for push links, and the volume is nearly full. Writers to \
+                 their topics wait until the links have sent more: see `highwater link status`"
+            );
+        }
+    }
+}
+
+fn measure(partition: &Partition, position: Offset) -> LinkedReplica {
+    let offsets = partition.offsets();
+    let position = position.max(offsets.start);
+    let bytes = partition.with_log(|log| {
+        let unsent = log.segments().filter(|segment| segment.end > position);
+        let sizes = unsent.map(|segment| {
+            let bytes = u128::from(segment.packed_bytes.unwrap_or(segment.bytes));
+            let unsent_count = segment.end.since(position.max(segment.start));
+            bytes * u128::from(unsent_count) / u128::from(segment.end.since(segment.start).max(1))
+        });
+        sizes.sum::<u128>() as u64
+    });
+    LinkedReplica {
+        key: partition.key(),
+        position,
+        end: offsets.high_watermark,
+        bytes,
+    }
+}

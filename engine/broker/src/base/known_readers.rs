@@ -1,0 +1,80 @@
+//! The positions of the readers that default limits yield to. Retention and compaction both ask here.
+//!
+//! The metadata has the position of each push link, so every replica knows it, also after a failover.
+
+use highwater_metadata::TopicSettings;
+use highwater_types::{LinkProgress, Offset, TopicIdPartition, plant};
+
+use crate::base::context::BrokerContext;
+
+/// The offsets from which each limit of a partition deletes nothing. `Offset::MAX` keeps nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Awaited {
+    /// For the retention budget, unless the operator has set its size.
+    pub(crate) despite_budget: Offset,
+    /// For `retention.ms`, unless the operator has set it.
+    pub(crate) despite_age: Offset,
+}
+
+impl Default for Awaited {
+    fn default() -> Self {
+        Self {
+            despite_budget: Offset::MAX,
+            despite_age: Offset::MAX,
+        }
+    }
+}
+
+impl Awaited {
+    /// For the partition `key`, of a topic with `settings`.
+    pub(crate) fn of(ctx: &BrokerContext, key: TopicIdPartition, settings: &TopicSettings) -> Self {
+        let first = first_unread(ctx, key);
+        if first == Offset::MAX {
+            return Self::default();
+        }
+        let unless_set = |is_default: bool| if is_default { first } else { Offset::MAX };
+        // On a tiered topic the budget limits only the local bytes, and a link reads the tier.
+        let loses_records = settings.is_in_budget && ctx.tier_settings(key).is_none();
+        let is_budget_default = ctx.settings().retention_budget_bytes.is_none();
+        Self {
+            despite_budget: unless_set(loses_records && is_budget_default),
+            despite_age: unless_set(settings.has_default_retention_ms),
+        }
+    }
+
+    /// The offset from which the local log grows without a limit while its readers stay away.
+    pub(crate) fn unlimited_from(
+        ctx: &BrokerContext,
+        key: TopicIdPartition,
+        settings: &TopicSettings,
+    ) -> Offset {
+        let awaited = Self::of(ctx, key, settings);
+        let has_size_limit = settings.retention_bytes.is_some() || ctx.tier_settings(key).is_some();
+        if settings.is_in_budget {
+            awaited.despite_budget
+        } else if settings.cleanup_policy.delete && !has_size_limit {
+            awaited.despite_age
+        } else {
+            Offset::MAX
+        }
+    }
+}
+
+/// The first offset of `key` that a push link has not sent; `Offset::MAX` without such a link.
+pub(crate) fn first_unread(ctx: &BrokerContext, key: TopicIdPartition) -> Offset {
+    plant!("retention-ignores-links" => return Offset::MAX);
+    let state = ctx.metadata.state();
+    let Some(topic) = state.topic_by_id(key.topic) else {
+        return Offset::MAX;
+    };
+    let links = state.links().iter();
+    let pushing = links.filter(|link| link.definition.is_push() && state.is_linked(link, topic));
+    let positions = pushing.map(|link| {
+        let stored = state.links().progress(link.id, key);
+        match stored.map(|stored| &stored.progress) {
+            Some(LinkProgress::Push(progress)) => progress.position,
+            Some(LinkProgress::Pull(_)) | None => Offset::ZERO,
+        }
+    });
+    positions.min().unwrap_or(Offset::MAX)
+}

@@ -1,0 +1,214 @@
+//! Default limits keep what a push link has not sent, and its backlog does not fill the volume.
+
+use std::time::Duration;
+
+use highwater_protocol_admin::links::AddLink;
+use highwater_protocol_kafka::batch::{self, WireBatch};
+use highwater_protocol_mqtt::{Packet, Publish};
+use highwater_testbed::{TestRuntime, message};
+use highwater_types::{LinkDefinition, LinkDirection, LinkLogin, NamePatterns};
+
+use super::push::{HUB, MESSAGES, Node, SITE};
+use crate::support::batch_of;
+use crate::support::quotas::{TOPIC, configure};
+
+const DAY_MS: i64 = 24 * 3_600_000;
+const MIB: u64 = 1 << 20;
+const KAFKA_STORAGE_ERROR: i16 = 56;
+const CHECKS: (&str, &str) = ("log.retention.check.interval.ms", "1000");
+
+/// A site that pushes all topics but `local` to a hub that it cannot reach.
+async fn start(runtime: &TestRuntime, settings: &[(&str, &str)]) -> (Node, Node) {
+    let site = Node::start(runtime, SITE, settings).await;
+    let hub = Node::start(&runtime.machine(HUB), HUB, &[]).await;
+    let definition = LinkDefinition {
+        name: "up".to_owned(),
+        bootstrap: vec![format!("10.0.0.{HUB}:9092")],
+        topics: NamePatterns::parse("*,!local"),
+        direction: LinkDirection::Push {
+            prefix: String::new(),
+            codec: 0,
+        },
+        bytes_per_s_max: None,
+        login: LinkLogin::default(),
+    };
+    let replaces = false;
+    let added = site.admin(AddLink {
+        definition,
+        replaces,
+    });
+    added.await.expect("the link is valid");
+    runtime.sim_net().block(SITE, HUB);
+    (site, hub)
+}
+
+async fn reconnect(runtime: &TestRuntime) {
+    runtime.sim_net().unblock(SITE, HUB);
+    runtime.sleep(Duration::from_secs(90)).await;
+}
+
+/// The number of offsets of `topic` that `node` has not deleted.
+fn stored_count(node: &Node, topic: &str) -> u64 {
+    let catalog = node.broker.catalog();
+    let partitions = catalog
+        .named(topic)
+        .into_iter()
+        .flat_map(|it| it.online_partitions());
+    partitions
+        .map(|it| it.offsets().end.since(it.offsets().start))
+        .sum()
+}
+
+fn health_codes(node: &Node) -> Vec<String> {
+    let report = node.broker.server().health();
+    let codes = report.reasons.iter().map(|it| it.code.to_string());
+    codes.filter(|it| it.starts_with("link_")).collect()
+}
+
+#[test]
+fn the_budget_waits_for_a_link_unless_the_operator_has_set_it() {
+    for (settings, is_whole) in [
+        (&[][..], true),
+        (&[("mqtt.retention.bytes", "1048576")], false),
+    ] {
+        let runtime = TestRuntime::new(1);
+        runtime.set_volume_bytes(4 * MIB);
+        runtime.block_on(async {
+            let (site, hub) = start(&runtime, settings).await;
+            let mut device = site.mqtt_client().await;
+            for _ in 0..300 {
+                let payload = [0; 10_000].map(|_| runtime.draw("payload") as u8);
+                let publish = Publish {
+                    payload: &payload,
+                    ..message("camera", 1, 1)
+                };
+                device.send(Packet::Publish(publish)).await;
+                assert_eq!(device.next().await, "PUBACK 1 00");
+                runtime.sleep(Duration::from_millis(50)).await;
+            }
+            reconnect(&runtime).await;
+            assert_eq!(stored_count(&hub, MESSAGES) == 300, is_whole);
+            assert!(
+                stored_count(&site, MESSAGES) < 110,
+                "the budget applies again"
+            );
+        });
+    }
+}
+
+#[test]
+fn the_age_limit_waits_for_a_link_unless_the_operator_has_set_it() {
+    for (setting, expected) in [(CHECKS, &["a"][..]), (("log.retention.hours", "168"), &[])] {
+        let runtime = TestRuntime::new(1);
+        runtime.block_on(async {
+            let steps = ("testing.clock.steps.are.uptime", "true");
+            let settings =
+                Vec::from_iter(std::collections::BTreeMap::from([CHECKS, steps, setting]));
+            let (mut site, mut hub) = start(&runtime, &settings).await;
+            site.produce(&["a"]).await;
+            runtime.step_wall_ms(8 * DAY_MS);
+            runtime.sleep(Duration::from_secs(10)).await;
+            assert_eq!(stored_count(&site, "t"), expected.len() as u64);
+            hub.client.auto_create("t").await;
+            reconnect(&runtime).await;
+            assert_eq!(hub.values().await, expected);
+            assert_eq!(stored_count(&site, "t"), 0);
+        });
+    }
+}
+
+#[test]
+fn a_removed_link_keeps_nothing() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let steps = ("testing.clock.steps.are.uptime", "true");
+        let (mut site, _hub) = start(&runtime, &[CHECKS, steps]).await;
+        site.produce(&["a"]).await;
+        runtime.step_wall_ms(8 * DAY_MS);
+        let name = "up".to_owned();
+        let removed = site.admin(highwater_protocol_admin::links::RemoveLink { name });
+        removed.await.expect("it exists");
+        runtime.sleep(Duration::from_secs(10)).await;
+        assert_eq!(stored_count(&site, "t"), 0);
+    });
+}
+
+#[test]
+fn a_tombstone_waits_for_a_link_and_is_then_removed() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let (mut site, mut hub) = start(&runtime, &[("log.cleaner.backoff.ms", "1000")]).await;
+        site.client.auto_create("t").await;
+        for (key, value) in [
+            ("cleanup.policy", "compact"),
+            ("delete.retention.ms", "1000"),
+            ("max.compaction.lag.ms", "1000"),
+        ] {
+            configure(&mut site.client, (TOPIC, "t"), key, Some(value)).await;
+        }
+        let mut records = batch_of(&["1", "", "2"]).records;
+        for (record, key) in records.iter_mut().zip(["gone", "gone", "kept"]) {
+            record.key = Some(key.into());
+            record.value.take_if(|it| it.is_empty());
+        }
+        for record in records {
+            let produced = site.client.produce("t", &WireBatch::of(vec![record])).await;
+            assert_eq!(produced.error_code, 0);
+        }
+        let tombstones = async |node: &mut Node| {
+            let records = node.records("t").await;
+            (
+                records.len(),
+                records.iter().filter(|it| it.value.is_none()).count(),
+            )
+        };
+        runtime.sleep(Duration::from_secs(60)).await;
+        assert_eq!(tombstones(&mut site).await, (2, 1));
+        reconnect(&runtime).await;
+        assert_eq!(tombstones(&mut hub).await, (2, 1));
+        assert_eq!(tombstones(&mut site).await, (1, 0));
+    });
+}
+
+#[test]
+fn writers_wait_before_a_backlog_fills_the_volume_and_other_topics_continue() {
+    let runtime = TestRuntime::new(1);
+    runtime.set_volume_bytes(64 * MIB);
+    runtime.sim_disk().set_free(64 * MIB);
+    runtime.block_on(async {
+        let (mut site, hub) = start(&runtime, &[]).await;
+        site.client.auto_create("local").await;
+        site.client.auto_create("t").await;
+        configure(
+            &mut site.client,
+            (TOPIC, "t"),
+            "segment.bytes",
+            Some("1048576"),
+        )
+        .await;
+        let mut records = batch_of(&[""]).records;
+        let noise = (0..25_000).flat_map(|_| runtime.draw("value").to_be_bytes());
+        records[0].value = Some(noise.collect());
+        let wire = batch::write(&WireBatch::of(records), batch::Codec::None).freeze();
+        let (mut accepted, mut was_warned) = (0, false);
+        let rejection = loop {
+            site.client.send_batches("t", &[&[0]], &wire, -1).await;
+            match site.client.produced().await.error_code {
+                0 => accepted += 1,
+                code => break code,
+            }
+            runtime.sleep(Duration::from_secs(1)).await;
+            was_warned |= health_codes(&site).contains(&"link_backlog".to_owned());
+        };
+        assert_eq!((rejection, was_warned), (KAFKA_STORAGE_ERROR, true));
+        assert!(accepted * 200_000 > 16 * MIB, "only {accepted} records fit");
+        assert_eq!(health_codes(&site), ["link_down", "link_holds_writers"]);
+        site.client.send_batches("local", &[&[0]], &wire, -1).await;
+        assert_eq!(site.client.produced().await.error_code, 0);
+
+        reconnect(&runtime).await;
+        assert_eq!(stored_count(&hub, "t"), accepted);
+        assert_eq!(health_codes(&site), [""; 0]);
+        site.produce(&["later"]).await;
+    });
+}
