@@ -172,7 +172,8 @@ fn the_stop_of_one_broker_is_no_downtime_but_that_of_all_is() {
             for started in Vec::from_iter(starts) {
                 brokers.push(started.await.unwrap());
             }
-            world.sleep(3 * SETTLE).await;
+            // Until the controller has committed the time of the stop.
+            world.sleep(25 * SETTLE).await;
             assert_eq!(record_count(&brokers[0]), expected, "{stopped:?}");
         });
     }

@@ -80,7 +80,9 @@ fn a_leader_whose_clock_is_ahead_deletes_nothing_until_a_majority_agrees() {
     for replicas in [&[1, 2, 3][..], &[1]] {
         let world = TestRuntime::new(1);
         world.block_on(async {
-            let cluster = start(&world, &[""; 3], replicas, "").await;
+            // Otherwise no step would delete anything.
+            let settings = ["testing.clock.steps.are.uptime=true"; 3];
+            let cluster = start(&world, &settings, replicas, "").await;
             step(&world, &cluster.brokers()[..1], 3 * 365).await;
             assert_eq!(log_start(cluster.broker(1)), 0);
             for broker in cluster.brokers() {

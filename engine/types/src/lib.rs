@@ -91,4 +91,4 @@ pub use share_state::{
 pub use topic_id_partition::TopicIdPartition;
 pub use transaction::{EndTransaction, ProducerIdAndEpoch, TransactionSequence};
 pub use upgrade_status::{NodeRelease, UpgradeBlocker, UpgradeStatus};
-pub use uptime::{Uptime, UptimePeriod};
+pub use uptime::{UPTIME_INTERVAL_MS_MAX, Uptime, UptimePeriod};

@@ -5,6 +5,9 @@ mod tests;
 
 use crate::CLOCK_TOLERANCE_MS;
 
+/// The longest time between two commits of the uptime. So much downtime can be an uncommitted period.
+pub const UPTIME_INTERVAL_MS_MAX: u64 = 600_000;
+
 /// The periods that are kept: four months of a gateway that is switched off every night.
 const PERIODS_MAX: usize = 128;
 
@@ -117,7 +120,8 @@ impl Uptime {
         let mut later_ms = 0_u128;
         let errors = (1..self.0.len() - 1).rev().map(|index| {
             later_ms += u128::from(self.0[index + 1].len_ms());
-            let error = u128::from(self.0[index].len_ms()) * 1_000_000 / (later_ms + 1);
+            let joined_ms = self.0[index - 1].len_ms() + self.0[index].len_ms();
+            let error = u128::from(joined_ms) * 1_000_000 / (later_ms + 1);
             (error, index)
         });
         let (_, index) = errors.min().expect("the history is full");

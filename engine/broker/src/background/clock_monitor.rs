@@ -14,16 +14,13 @@ use highwater_metadata::settings::TESTING_STEPS_ARE_UPTIME;
 use highwater_protocol_peer::ReportClockStep;
 use highwater_runtime::task::timeout;
 use highwater_runtime::{interval, warn};
-use highwater_types::{CLOCK_TOLERANCE_MS, ClockStep, plant};
+use highwater_types::{CLOCK_TOLERANCE_MS, ClockStep, UPTIME_INTERVAL_MS_MAX, plant};
 
 use crate::base::context::BrokerContext;
 use crate::control::controller_client::{CALL_LIMIT, ControllerClient};
 
 /// While records are appended, the stored reading is at most this much older than their timestamps.
 const STORE_INTERVAL: Duration = Duration::from_millis(CLOCK_TOLERANCE_MS / 2);
-
-/// The longest time between two commits of the uptime.
-const UPTIME_INTERVAL_MS_MAX: u64 = 600_000;
 
 /// The task that owns the clock of one broker.
 pub(crate) struct ClockMonitor {
@@ -33,6 +30,8 @@ pub(crate) struct ClockMonitor {
     store_at: Duration,
     /// The sum of the log end offsets when it was stored; `None` if it must be stored in any case.
     stored_offsets: Option<u64>,
+    /// The last tick at which this broker was not the controller.
+    followed_at: Duration,
 }
 
 impl ClockMonitor {
@@ -43,6 +42,7 @@ impl ClockMonitor {
             client: Arc::clone(client),
             store_at: Duration::ZERO,
             stored_offsets: None,
+            followed_at: ctx.runtime.mono(),
         };
         let system_ms = ctx.runtime.system_wall_ms();
         let wall_ms = this.time_before_step(system_ms).unwrap_or(system_ms);
@@ -83,15 +83,22 @@ impl ClockMonitor {
 
     /// Commits this broker's uptime if it is the controller. What a crash leaves uncommitted counts as
     /// downtime, which only keeps records longer.
-    async fn record_uptime(&self) {
-        let (ctx, state) = (&self.ctx, self.ctx.metadata.state());
+    async fn record_uptime(&mut self) {
+        let (ctx, now) = (&self.ctx, self.ctx.runtime.mono());
+        if !ctx.metadata.is_controller() {
+            self.followed_at = now;
+        }
+        // A new controller has more urgent commits, and its disk may be slow.
+        if now - self.followed_at < Duration::from_millis(CLOCK_TOLERANCE_MS) {
+            return;
+        }
+        let state = ctx.metadata.state();
         let current = ctx.peer_clocks.current_uptime();
         let recorded_ms = state.uptime().recorded_part(current).len_ms();
         // The interval doubles, so that a broker that never runs for long still records half its time.
         let interval_ms = recorded_ms.clamp(CLOCK_TOLERANCE_MS, UPTIME_INTERVAL_MS_MAX);
         if current.len_ms() - recorded_ms >= interval_ms
             && state.uptime_record(current).is_some()
-            && ctx.metadata.is_controller()
             && ctx.metadata.has_space()
         {
             drop(state);

@@ -94,7 +94,9 @@ pub(super) async fn populate(admin: &mut KafkaClient, name: &'static str) {
 fn state(broker: &TestBroker) -> impl PartialEq + std::fmt::Debug + use<> {
     let catalog = broker.catalog();
     let ends: Vec<_> = catalog.partitions().map(|it| it.offsets().end).collect();
-    (broker.metadata().state(), ends)
+    let mut records = broker.metadata().state().records();
+    records.retain(|it| !matches!(it, highwater_metadata::MetadataRecord::ClusterRan { .. }));
+    (records, ends)
 }
 
 #[test]

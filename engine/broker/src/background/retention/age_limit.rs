@@ -47,6 +47,7 @@ impl AgeLimit {
     /// For how many ms more the cluster must run until a record with `timestamp` may be deleted.
     pub(crate) fn remaining_ms(&self, timestamp: i64) -> Option<u64> {
         plant!("retention-counts-downtime" => return None);
+        plant!("retention-trusts-own-clock" => return None);
         // A timestamp in the future is from a clock that was ahead.
         let age_ms = self.clocks.age_ms(timestamp, self.own_ms);
         let made_ms = if timestamp > self.own_ms {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use highwater_partition::Partition;
 use highwater_runtime::warn;
-use highwater_types::{Offset, TopicIdPartition};
+use highwater_types::{Offset, TopicIdPartition, UPTIME_INTERVAL_MS_MAX};
 
 use super::age_limit::AgeLimit;
 use super::plan::Input;
@@ -53,7 +53,7 @@ fn kept_records(
     limit: &AgeLimit,
     input: &Input,
 ) -> Option<(Offset, u64)> {
-    if limit.uptime.downtime_ms(limit.current, limit.retention_ms) == 0 {
+    if limit.uptime.downtime_ms(limit.current, limit.retention_ms) <= UPTIME_INTERVAL_MS_MAX {
         return None;
     }
     let state = ctx.metadata.state();
