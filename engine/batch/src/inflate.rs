@@ -228,7 +228,7 @@ impl Inflate<'_> {
                 (read, _) => read,
             },
             Source::GzipRest(source) => source.read(room),
-            Source::Lz4(source) => source.read(room).or_else(end_at_empty_lz4_block),
+            Source::Lz4(source) => read_lz4_frame(source, room),
             Source::Lz4Blocks(rest) => read_lz4_block(rest, &mut room[..LZ4_BLOCK_BYTES]),
             Source::Zstd(source) => source.read(room),
             Source::Snappy(_) => unreachable!("handled above"),
@@ -256,13 +256,15 @@ impl Inflate<'_> {
 pub(super) const LZ4_USUAL_HEADER: &[u8] = &[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const LZ4_BLOCK_BYTES: usize = 64 << 10;
 
-/// `lz4_flex` rejects an uncompressed block without bytes, which the frame format allows and some
-/// encoders write last. If records were to follow it, the batch is rejected as incomplete.
-fn end_at_empty_lz4_block(error: io::Error) -> io::Result<usize> {
-    match error.into() {
+/// Like [`read_lz4_block`], this accepts a frame that ends in an empty block, or without its end mark.
+/// `lz4_flex` rejects both. If records are missing, the batch is still rejected as incomplete.
+fn read_lz4_frame(frame: &mut FrameDecoder<&[u8]>, room: &mut [u8]) -> io::Result<usize> {
+    let lacks_block = frame.get_ref().len() < size_of::<u32>();
+    frame.read(room).or_else(|error| match error.into() {
         lz4_flex::frame::Error::InvalidBlockInfo => Ok(0),
+        lz4_flex::frame::Error::IoError(_) if lacks_block => Ok(0),
         other => Err(other.into()),
-    }
+    })
 }
 
 /// Decompresses the next block into `room`, and returns its length, or 0 at the end.

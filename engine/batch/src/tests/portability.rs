@@ -102,6 +102,10 @@ fn only_one_lz4_frame_of_independent_blocks_is_served_unchanged() {
                 "empty stored block",
                 [blocks, &[0, 0, 0, 0x80], end_mark].concat(),
             ),
+            ("no end mark with a content size", {
+                let frame = lz4(records, |info| info.content_size(size));
+                frame[..frame.len() - 4].to_vec()
+            }),
             ("empty stored block with a content size", {
                 let frame = lz4(records, |info| info.content_size(size));
                 [&frame[..frame.len() - 4], &[0, 0, 0, 0x80], end_mark].concat()
