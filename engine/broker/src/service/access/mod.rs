@@ -48,7 +48,7 @@ pub use router::Router;
 pub use routing_epoch::{await_routing_epoch, fenced_end};
 pub use sequence::encode_batch;
 use sequence::handle_next_sequence;
-pub use writer::{Completer, DeliveryFailed, PartitionWriter, Receipt, Reroute};
+pub use writer::{Completer, DELIVERY_TIMEOUT, DeliveryFailed, PartitionWriter, Receipt, Reroute};
 
 use crate::Broker;
 

@@ -38,7 +38,7 @@ const IN_FLIGHT_MAX: usize = 5;
 const BATCH_BYTES: Knob<usize> = Knob::new("writer.batch.bytes", 256 << 10);
 
 /// How long a batch is retried. Kafka's producer: `delivery.timeout.ms`.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Only reserves space in a batch; the real fields are set when it is sent.
 const UNASSIGNED: Producer = Producer {

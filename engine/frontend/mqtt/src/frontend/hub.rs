@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use highwater_broker::access::{Receipt, Router};
+use highwater_broker::access::{DELIVERY_TIMEOUT, Receipt, Router};
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_runtime::{Runtime, interval};
@@ -111,9 +111,10 @@ impl Hub {
         match blocked {
             Blocked::Backpressure(oldest) => {
                 self.runtime().mark("mqtt.backpressure");
-                // The batch may belong to other clients, so its result does not matter here.
-                let _ = oldest.await;
-                true
+                // The batch may belong to other clients, so only its timeout matters here. Otherwise
+                // the waiting connections would leave one queue at a time, and hold their packets.
+                let began = self.runtime().mono();
+                oldest.await.is_ok() || self.runtime().mono() - began < DELIVERY_TIMEOUT / 2
             }
             Blocked::NoMemory => {
                 self.runtime().sleep(interval::RETRY).await;
