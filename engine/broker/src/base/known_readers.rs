@@ -41,22 +41,22 @@ impl Awaited {
             despite_age: unless_set(settings.has_default_retention_ms),
         }
     }
+}
 
-    /// The offset from which the local log grows without a limit while its readers stay away.
-    pub(crate) fn unlimited_from(
-        ctx: &BrokerContext,
-        key: TopicIdPartition,
-        settings: &TopicSettings,
-    ) -> Offset {
-        let awaited = Self::of(ctx, key, settings);
-        let has_size_limit = settings.retention_bytes.is_some() || ctx.tier_settings(key).is_some();
-        if settings.is_in_budget {
-            awaited.despite_budget
-        } else if settings.cleanup_policy.delete && !has_size_limit {
-            awaited.despite_age
-        } else {
-            Offset::MAX
-        }
+/// The offset from which the local log of `key` grows without a limit in bytes while its links are down.
+pub(crate) fn unlimited_from(
+    ctx: &BrokerContext,
+    key: TopicIdPartition,
+    settings: &TopicSettings,
+) -> Offset {
+    let set_budget = ctx.settings().retention_budget_bytes;
+    let is_limited = settings.retention_bytes.is_some()
+        || settings.is_in_budget && set_budget.is_some_and(|bytes| bytes < u64::MAX)
+        || ctx.tier_settings(key).is_some();
+    if is_limited {
+        Offset::MAX
+    } else {
+        first_unread(ctx, key)
     }
 }
 

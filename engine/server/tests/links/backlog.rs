@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use highwater_protocol_admin::links::AddLink;
 use highwater_protocol_kafka::batch::{self, WireBatch};
-use highwater_protocol_mqtt::{Packet, Publish};
-use highwater_testbed::{TestRuntime, message};
+use highwater_protocol_mqtt::{Packet, Publish, Sender, Version};
+use highwater_testbed::{MqttClient, TestRuntime, message};
 use highwater_types::{LinkDefinition, LinkDirection, LinkLogin, NamePatterns};
 
 use super::push::{HUB, MESSAGES, Node, SITE};
@@ -172,6 +172,20 @@ fn a_tombstone_waits_for_a_link_and_is_then_removed() {
 
 #[test]
 fn writers_wait_before_a_backlog_fills_the_volume_and_other_topics_continue() {
+    fill_volume(("retention.ms", None));
+}
+
+#[test]
+fn writers_also_wait_with_a_longer_retention_time() {
+    fill_volume(("retention.ms", Some("2592000000")));
+}
+
+#[test]
+fn writers_also_wait_on_a_compacted_topic() {
+    fill_volume(("cleanup.policy", Some("compact")));
+}
+
+fn fill_volume((key, value): (&str, Option<&str>)) {
     let runtime = TestRuntime::new(1);
     runtime.set_volume_bytes(64 * MIB);
     runtime.sim_disk().set_free(64 * MIB);
@@ -186,7 +200,17 @@ fn writers_wait_before_a_backlog_fills_the_volume_and_other_topics_continue() {
             Some("1048576"),
         )
         .await;
+        configure(&mut site.client, (TOPIC, "t"), key, value).await;
+        // Compaction would remove all but one of the records.
+        configure(
+            &mut site.client,
+            (TOPIC, "t"),
+            "min.compaction.lag.ms",
+            Some("3600000"),
+        )
+        .await;
         let mut records = batch_of(&[""]).records;
+        records[0].key = Some("k".into());
         let noise = (0..25_000).flat_map(|_| runtime.draw("value").to_be_bytes());
         records[0].value = Some(noise.collect());
         let wire = batch::write(&WireBatch::of(records), batch::Codec::None).freeze();
@@ -209,6 +233,44 @@ fn writers_wait_before_a_backlog_fills_the_volume_and_other_topics_continue() {
         reconnect(&runtime).await;
         assert_eq!(stored_count(&hub, "t"), accepted);
         assert_eq!(health_codes(&site), [""; 0]);
-        site.produce(&["later"]).await;
+        site.client.send_batches("t", &[&[0]], &wire, -1).await;
+        assert_eq!(site.client.produced().await.error_code, 0);
+    });
+}
+
+#[test]
+fn all_held_back_publishers_are_disconnected_within_a_minute() {
+    let runtime = TestRuntime::new(1);
+    runtime.set_volume_bytes(64 * MIB);
+    runtime.sim_disk().set_free(64 * MIB);
+    runtime.block_on(async {
+        let (site, _hub) = start(&runtime, &[]).await;
+        let noise = Vec::from_iter((0..25_000).flat_map(|_| runtime.draw("value").to_be_bytes()));
+        let publish = Publish {
+            payload: &noise,
+            ..message("camera", 1, 1)
+        };
+        let mut first = site.mqtt_client().await;
+        while site.broker.link_backlog().held_back.is_empty() {
+            first.send(Packet::Publish(publish)).await;
+            assert_eq!(first.next().await, "PUBACK 1 00");
+            runtime.sleep(Duration::from_secs(1)).await;
+        }
+        // Their packets are several times what the writer's queue takes.
+        let mut devices = Vec::new();
+        for _ in 0..50 {
+            let connect = b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0";
+            let connect =
+                Packet::decode(connect, Version::V311, Sender::Client).expect("it is valid");
+            let mut device = MqttClient::open(&runtime, &site.broker.mqtt_address()).await;
+            device.send(connect).await;
+            assert_eq!(device.next().await, "CONNACK 00");
+            device.send(Packet::Publish(publish)).await;
+            devices.push(device);
+        }
+        runtime.sleep(Duration::from_secs(65)).await;
+        for device in &mut devices {
+            assert_eq!(device.next().await, "closed");
+        }
     });
 }

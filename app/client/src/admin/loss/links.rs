@@ -20,8 +20,8 @@ pub fn of_removal(status: &LinkStatus) -> Vec<String> {
     losses.extend(unknown(status));
     losses.push(if status.definition.is_push() {
         format!(
-            "Link {name:?} is removed with its positions. A new link would send all retained records \
-             again."
+            "Link {name:?} is removed with its positions, and retention no longer keeps records for it. \
+             A new link would send all retained records again."
         )
     } else {
         format!(

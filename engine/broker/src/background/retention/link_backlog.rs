@@ -4,9 +4,9 @@ use highwater_partition::Partition;
 use highwater_runtime::{LogLimiter, WriteClass, warn};
 use highwater_types::Offset;
 
-use super::plan::backlog::{BacklogPlanner, LinkedReplica};
+use super::plan::backlog::{BacklogPlanner, LinkedReplica, Space};
 use crate::base::context::BrokerContext;
-use crate::base::known_readers::Awaited;
+use crate::base::known_readers::unlimited_from;
 use crate::base::limits::link_backlog::LinkBacklog;
 
 /// Carries out the [`BacklogPlanner`]'s plan.
@@ -27,7 +27,7 @@ impl BacklogEnforcer {
         let mut replicas = Vec::new();
         for topic in ctx.catalog().topics() {
             for partition in topic.online_partitions() {
-                let position = Awaited::unlimited_from(ctx, partition.key(), &topic.settings);
+                let position = unlimited_from(ctx, partition.key(), &topic.settings);
                 if position < Offset::MAX {
                     // A writer can fill a small volume between two ticks.
                     partition.subscribe(&ctx.budget.changed);
@@ -35,11 +35,12 @@ impl BacklogEnforcer {
                 }
             }
         }
-        let (now, room) = (
-            ctx.runtime.mono(),
-            ctx.disk_space.volume().room(WriteClass::Records),
-        );
-        let backlog = self.planner.plan(now, room, &replicas);
+        let (now, volume) = (ctx.runtime.mono(), ctx.disk_space.volume());
+        let space = Space {
+            room_bytes: volume.room(WriteClass::Records),
+            total_bytes: volume.total_bytes.unwrap_or(u64::MAX),
+        };
+        let backlog = self.planner.plan(now, space, &replicas);
         let (holds_back, mib) = (!backlog.held_back.is_empty(), backlog.bytes >> 20);
         if !ctx.link_backlog.set(backlog) && holds_back && self.log.allows(now) {
             ctx.runtime.mark("link.writers-held-back");

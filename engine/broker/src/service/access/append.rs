@@ -206,6 +206,8 @@ pub(super) fn append_and_commit(
         let settings = &topic.settings;
         let appended = if uses_reserve && broker.disk_space().admits(WriteClass::Wills, 0) {
             append_with_space(broker, partition, settings, batch, None, Acks::All, None)
+        } else if broker.ctx.link_backlog.holds_back(key) {
+            Err(AppendRejection::AwaitsLink)
         } else if awaits_space(broker, partition, settings) {
             // The sender retries, and stops reading from its clients meanwhile.
             broker.runtime().mark("budget.throttled");

@@ -7,12 +7,12 @@ use highwater_types::{Offset, TopicIdPartition};
 
 use crate::base::limits::link_backlog::LinkBacklog;
 
-/// Writers are held back once the room for records is less than the backlog divided by this. That room
-/// is for the other topics.
-const ROOM_DIVISOR: u64 = 4;
+/// The other topics keep as much room as the backlog takes, up to the volume divided by this. That is
+/// more than the default retention budget and its allowance for compacted topics can need.
+const RESERVE_DIVISOR: u64 = 3;
 /// A partition with less than the average backlog divided by this is not held back, so that a link
-/// that is down does not stop the topics of one that keeps up. Together they take half of that room.
-const AVERAGE_DIVISOR: u64 = 2 * ROOM_DIVISOR;
+/// that is down does not stop the topics of one that keeps up.
+const AVERAGE_DIVISOR: u64 = 32;
 /// A link that needs longer than this for a record lags.
 const LAG_MAX: Duration = Duration::from_secs(60);
 
@@ -25,6 +25,14 @@ pub(crate) struct LinkedReplica {
     pub(crate) end: Offset,
     /// The size of the records from `position` on.
     pub(crate) bytes: u64,
+}
+
+/// A broker's volume.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Space {
+    /// What is left for records.
+    pub(crate) room_bytes: u64,
+    pub(crate) total_bytes: u64,
 }
 
 /// Plans the rounds of one broker.
@@ -41,11 +49,11 @@ struct Sample {
 }
 
 impl BacklogPlanner {
-    /// `room` is the number of bytes that the volume has left for records, and `now` is monotonic.
+    /// `now` is monotonic.
     pub(crate) fn plan(
         &mut self,
         now: Duration,
-        room: u64,
+        space: Space,
         replicas: &[LinkedReplica],
     ) -> LinkBacklog {
         let (previous, mut backlog) = (std::mem::take(&mut self.0), LinkBacklog::default());
@@ -71,15 +79,15 @@ impl BacklogPlanner {
                 bytes_per_day += grown * DAY_MS / (now - sample.at).as_millis().max(1);
             }
         }
-        let spare = room.saturating_sub(backlog.bytes / ROOM_DIVISOR);
-        if spare == 0 {
+        let (room, reserve_max) = (space.room_bytes, space.total_bytes / RESERVE_DIVISOR);
+        if room <= backlog.bytes.min(reserve_max) {
             let least = backlog.bytes / AVERAGE_DIVISOR / self.0.len().max(1) as u64;
             let large = waiting.filter(|replica| replica.bytes > least);
             backlog.held_back = large.map(|replica| replica.key).collect();
         }
-        // Each further byte also raises the room that must remain.
-        let left = u128::from(spare / (ROOM_DIVISOR + 1) * ROOM_DIVISOR);
-        let left_ms = (left * DAY_MS).checked_div(bytes_per_day);
+        // Below the maximum, each further byte also raises the reserve.
+        let left = (room.saturating_sub(backlog.bytes) / 2).max(room.saturating_sub(reserve_max));
+        let left_ms = (u128::from(left) * DAY_MS).checked_div(bytes_per_day);
         backlog.time_left = left_ms.and_then(|ms| ms.try_into().ok().map(Duration::from_millis));
         self.check(&backlog);
         backlog
@@ -112,17 +120,29 @@ mod tests {
         }
     }
 
+    fn space(room_bytes: u64) -> Space {
+        Space {
+            room_bytes,
+            total_bytes: 120_000,
+        }
+    }
+
     fn held_back(room: u64, replicas: &[LinkedReplica]) -> Vec<u32> {
-        let backlog = BacklogPlanner::default().plan(Duration::ZERO, room, replicas);
+        let backlog = BacklogPlanner::default().plan(Duration::ZERO, space(room), replicas);
         backlog.held_back.iter().map(|key| key.partition).collect()
     }
 
     #[test]
     fn only_large_backlogs_are_held_back_and_only_without_room() {
-        let replicas = [replica(0, 0, 399), replica(1, 7, 8), replica(2, 9, 9)];
+        let replicas = [replica(0, 0, 99), replica(1, 7, 8), replica(2, 9, 9)];
         assert_eq!(held_back(10_001, &replicas), [0; 0]);
         assert_eq!(held_back(10_000, &replicas), [0]);
         assert_eq!(held_back(0, &replicas[2..]), [0; 0]);
+        let large = [replica(0, 0, 700)];
+        assert_eq!(
+            [40_001, 40_000].map(|room| held_back(room, &large).len()),
+            [0, 1]
+        );
     }
 
     #[test]
@@ -130,7 +150,7 @@ mod tests {
         let mut planner = BacklogPlanner::default();
         for second in 0..200 {
             let replicas = [replica(0, second, second + 2)];
-            let backlog = planner.plan(Duration::from_secs(second), 1 << 20, &replicas);
+            let backlog = planner.plan(Duration::from_secs(second), space(100_000), &replicas);
             assert_eq!((backlog.lagging.len(), backlog.time_left), (0, None));
         }
     }
@@ -140,13 +160,13 @@ mod tests {
         let (mut planner, mut predicted) = (BacklogPlanner::default(), None);
         let held_at = (1..).find(|&second| {
             let (now, room) = (Duration::from_secs(second), 100_000 - second * 100);
-            let backlog = planner.plan(now, room, &[replica(0, 0, second)]);
+            let backlog = planner.plan(now, space(room), &[replica(0, 0, second)]);
             predicted = predicted.or(backlog.time_left.map(|left| now + left));
             !backlog.held_back.is_empty()
         });
         assert_eq!(
             (held_at, predicted),
-            (Some(800), Some(Duration::from_secs(800)))
+            (Some(600), Some(Duration::from_secs(600)))
         );
     }
 
@@ -156,7 +176,7 @@ mod tests {
         let mut lags = |second, position, end| {
             let replicas = [replica(0, position, end)];
             planner
-                .plan(Duration::from_secs(second), 1 << 20, &replicas)
+                .plan(Duration::from_secs(second), space(100_000), &replicas)
                 .lagging
                 .len()
         };
