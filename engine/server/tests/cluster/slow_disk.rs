@@ -219,7 +219,7 @@ fn a_slow_broker_is_reported_and_gets_nothing_back_until_it_is_fast() {
 #[test]
 fn a_slow_broker_returns_when_another_one_fails() {
     // The quorum now needs the slow disk, also to elect a controller.
-    for (controller, seconds) in [(2, 20), (1, 50)] {
+    for (controller, seconds) in [(2, 20), (1, 60)] {
         Cluster::run(controller, async |cluster| {
             cluster.set_sync_time(3, SLOW);
             cluster.wait(15).await;
