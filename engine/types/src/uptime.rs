@@ -8,7 +8,7 @@ use crate::CLOCK_TOLERANCE_MS;
 /// The longest time between two commits of the uptime. So much downtime can be an uncommitted period.
 pub const UPTIME_INTERVAL_MS_MAX: u64 = 600_000;
 
-/// The periods that are kept: four months of a gateway that is switched off every night.
+/// The maximum number of stored periods. Beyond it, old ones are merged, which only delays deletions.
 const PERIODS_MAX: usize = 128;
 
 /// A time during which a broker ran, and its clock was not set. Both bounds are in ms since the Unix epoch.
