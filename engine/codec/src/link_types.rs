@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use highwater_types::{
     BatchDigest, LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkProgress,
-    LinkSasl, LinkTls, NamePatterns, Offset, ProducerBatches, ProducerIdAndEpoch, PullProgress,
-    PullStop, PushProgress, Secret, SourceEpoch, StoredProgress,
+    LinkSasl, LinkTls, LossTally, MissedOffsets, MqttLosses, NamePatterns, Offset, ProducerBatches,
+    ProducerIdAndEpoch, PullProgress, PullStop, PushProgress, ReaderLosses, Secret, SourceEpoch,
+    StoredProgress,
 };
 
 use crate::{converted, fields, tagged};
@@ -19,6 +20,21 @@ converted!(
 );
 converted!(Secret, String, |secret| secret.expose().clone(), |text| {
     Some(Self::new(text.clone()))
+});
+
+fields!(ReaderLosses {
+    mqtt: MqttLosses,
+    acknowledged: MissedOffsets,
+});
+
+fields!(MqttLosses {
+    deleted: LossTally,
+    ended: LossTally,
+});
+
+fields!(LossTally {
+    count: u64,
+    readers: Vec<String>,
 });
 
 fields!(Link {

@@ -25,4 +25,4 @@ mod uncopied;
 
 pub use highwater_kafka_client::Dialer;
 pub use links::Links;
-pub use uncopied::Uncopied;
+pub use uncopied::{Uncopied, missed_offsets};

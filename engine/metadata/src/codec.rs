@@ -59,6 +59,7 @@ tagged!(MetadataRecord {
     39 MirrorAdded { link, topic, source_id },
     40 LinkProgressed { link, partitions },
     41 ClusterRan { period },
+    42 ReaderLossesChanged { losses },
     255 TestingMarker,
 });
 

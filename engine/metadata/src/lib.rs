@@ -29,8 +29,8 @@ pub use grace_periods::{CredentialStatus, GracePeriod};
 pub use highwater_quorum::OpenError as ReadStateError;
 pub use leader_transfers::{CATCH_UP_TIMEOUT, LeaderPreparer, LeaderTransfers};
 pub use metadata::{
-    Applied, CommitError, ConfigsChange, Metadata, MetadataOptions, OpenError, Recovery,
-    StaleLogin, bootstrap_raft_log,
+    Applied, CommitError, ConfigsChange, LossesUnsupported, Metadata, MetadataOptions, OpenError,
+    Recovery, StaleLogin, bootstrap_raft_log,
 };
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};

@@ -31,6 +31,7 @@ mod open;
 mod partitions;
 mod producers;
 mod quotas;
+mod reader_losses;
 mod rebalance;
 mod remote;
 mod security;
@@ -38,6 +39,7 @@ mod security;
 mod tests;
 mod topics;
 
+pub use reader_losses::LossesUnsupported;
 pub use security::StaleLogin;
 
 pub use open::{MetadataOptions, OpenError, Recovery, bootstrap_raft_log};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use highwater_protocol_admin::health::Detail;
 use highwater_protocol_peer::{encoded, message, tagged};
-use highwater_types::{BrokerId, Offset, TopicId, TopicIdPartition};
+use highwater_types::{BrokerId, MissedOffsets, Offset, TopicId, TopicIdPartition};
 
 message! {
     /// Requests the receiver's version, disk usage and counters.
@@ -34,9 +34,9 @@ message! {
     /// Requests what only the receiver knows about its health, and about the topics that it leads.
     key 304, version 5: DescribeBrokerHealth {} -> (BrokerHealth, TopicHealth);
 
-    /// Requests what waits for push links on the receiver's volume, unless they all keep up. It is sent
-    /// from cluster level 3 on.
-    key 308, version 1: DescribeLinkBacklog {} -> Option<BacklogHealth>;
+    /// Requests what waits for push links and bridges on the receiver's volume, unless they all keep up,
+    /// and what links have missed. It is sent from cluster level 3 on.
+    key 308, version 1: DescribeLinkBacklog {} -> (Option<BacklogHealth>, MissedOffsets);
 }
 
 /// By share group and partition: how many offsets after the start offset are accepted, rejected or

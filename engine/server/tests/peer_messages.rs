@@ -12,7 +12,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use highwater_frontend_kafka::peer::*;
 use highwater_protocol_admin::*;
-use highwater_protocol_peer::{PrepareTransfer, ProbeDisk, ReportClockStep, ReportDisk};
+use highwater_protocol_peer::{
+    ClearReaderLosses, PrepareTransfer, ProbeDisk, ReportClockStep, ReportDisk, ReportReaderLosses,
+};
 use highwater_server::peer::*;
 use highwater_types::*;
 
@@ -53,8 +55,32 @@ fn the_messages_of_level_3_have_their_golden_bytes() {
         seconds_left: Some(2),
         holds_writers_back: true,
     };
-    let request = DescribeLinkBacklog {};
-    let samples = exchange(request, [None, Some(backlog)]);
+    let tally = |count, reader: &str| LossTally {
+        count,
+        readers: vec![reader.to_owned()],
+    };
+    let mqtt = MqttLosses {
+        deleted: tally(3, "a"),
+        ended: tally(4, "b"),
+    };
+    let missed =
+        MissedOffsets::from([((LinkId(5), TopicIdPartition::new(TopicId([1; 16]), 2)), 6)]);
+    let losses = Box::new(ReaderLosses {
+        mqtt: mqtt.clone(),
+        acknowledged: missed.clone(),
+    });
+    let backlogs = [
+        (None, MissedOffsets::new()),
+        (Some(backlog), missed.clone()),
+    ];
+    let reasons = health::Report::down("c", "m").reasons;
+    let samples = [
+        exchange(DescribeLinkBacklog {}, backlogs),
+        exchange(ReportReaderLosses(mqtt), [()]),
+        exchange(ClearReaderLosses(missed), [losses]),
+        exchange(health::AcknowledgeLosses {}, [reasons]),
+    ]
+    .concat();
     sample::check(&samples, "peer-level-3", ClusterLevel::UPTIME);
 }
 

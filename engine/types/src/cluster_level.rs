@@ -22,9 +22,10 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
 impl ClusterLevel {
     /// The level of the first release.
     pub const FIRST: Self = Self(2);
-    /// The level at which the metadata has the cluster's [`crate::Uptime`], and brokers ask each other
-    /// for the backlog of push links.
+    /// The level at which the metadata has the cluster's [`crate::Uptime`].
     pub const UPTIME: Self = Self(3);
+    /// The level with the stored state and the requests for known readers (ADR 48).
+    pub const KNOWN_READERS: Self = Self(3);
     /// The highest level of this release.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
     /// The next level, as the tests of rolling upgrades imagine it: it adds one group setting and

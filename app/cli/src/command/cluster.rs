@@ -1,5 +1,6 @@
 //! `highwater cluster`: cluster status, leader elections and replica reassignment.
 
+mod acknowledge;
 mod drain;
 mod elect;
 mod reassign;
@@ -44,6 +45,9 @@ pub enum ClusterCommand {
     /// Show the brokers, the metadata quorum and unhealthy partitions.
     #[command(after_help = status::EXAMPLES)]
     Status(status::StatusArgs),
+    /// End the health warnings about messages that readers have lost.
+    #[command(after_help = acknowledge::EXAMPLES)]
+    AcknowledgeLosses(acknowledge::AcknowledgeArgs),
     /// Move partition leadership and MQTT clients off a broker.
     #[command(after_help = drain::DRAIN_EXAMPLES)]
     Drain(drain::DrainArgs),
@@ -83,6 +87,7 @@ pub enum ClusterCommand {
 pub fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Status(args) => status::run(&args),
+        ClusterCommand::AcknowledgeLosses(args) => acknowledge::run(&args),
         ClusterCommand::Drain(args) => drain::drain(&args),
         ClusterCommand::Undrain(args) => drain::undrain(&args),
         ClusterCommand::TransferLeader(args) => transfer::run(&args),

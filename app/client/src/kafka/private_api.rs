@@ -1,7 +1,7 @@
 //! The requests that only Highwater serves: see [`highwater_protocol_admin`].
 
 use highwater_metadata::acl::Operation;
-use highwater_protocol_admin::health::{DescribeHealth, Report};
+use highwater_protocol_admin::health::{AcknowledgeLosses, DescribeHealth, Reason, Report};
 use highwater_protocol_admin::{
     AccessQuery, ClientCursor, ClientFilter, ClientPage, DeleteSession, DescribeDisconnect,
     DescribeMapping, DescribeSession, Disconnect, DisconnectClients, ListClients, ListSessions,
@@ -29,6 +29,14 @@ impl Client {
     /// See [`ClientError`].
     pub fn health(&mut self) -> Result<Report, ClientError> {
         self.call_admin(None, &DescribeHealth {}, "check the cluster's health")
+    }
+
+    /// Ends the health reasons that report what readers have lost, and returns them.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; the losses may be acknowledged all the same.
+    pub fn acknowledge_losses(&mut self) -> Result<Vec<Reason>, ClientError> {
+        self.call_admin(None, &AcknowledgeLosses {}, "acknowledge the losses")
     }
 
     /// The next stored sessions of the cluster after the session key `after`; none after the last.

@@ -5,7 +5,7 @@ pub(crate) mod clients;
 use bytes::Bytes;
 use highwater_broker::{Security, access};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
-use highwater_protocol_admin::health::DescribeHealth;
+use highwater_protocol_admin::health::{AcknowledgeLosses, DescribeHealth};
 use highwater_protocol_admin::{self as admin, ADMIN_API_KEY, AccessQuery, Authorization, links};
 use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
 
@@ -61,6 +61,7 @@ async fn respond(
         | admin::VerifyBackup::KEY
         | admin::TakeOverStore::KEY => require(Operation::Alter)?,
         admin::DeleteSession::KEY | admin::SkipRetained::KEY => require(Operation::Alter)?,
+        AcknowledgeLosses::KEY => require(Operation::Alter)?,
         DescribeHealth::KEY => {
             require(Operation::Describe)?;
             let router = access::Router::shared(frontend.broker.clone());

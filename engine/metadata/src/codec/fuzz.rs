@@ -56,7 +56,22 @@ pub(super) fn level_3_records() -> Vec<MetadataRecord> {
         from_ms: 1,
         to_ms: 2,
     };
-    vec![MetadataRecord::ClusterRan { period }]
+    let tally = |count, reader: &str| highwater_types::LossTally {
+        count,
+        readers: vec![reader.to_owned()],
+    };
+    let partition = TopicIdPartition::new(TopicId([1; 16]), 2);
+    let losses = Arc::new(highwater_types::ReaderLosses {
+        mqtt: highwater_types::MqttLosses {
+            deleted: tally(3, "a"),
+            ended: tally(4, "b"),
+        },
+        acknowledged: [((highwater_types::LinkId(5), partition), 6)].into(),
+    });
+    vec![
+        MetadataRecord::ClusterRan { period },
+        MetadataRecord::ReaderLossesChanged { losses },
+    ]
 }
 
 pub(super) fn other_records() -> Vec<MetadataRecord> {

@@ -133,6 +133,7 @@ fn a_state_round_trips_through_its_records() {
                 | MetadataRecord::ClockStepped { .. }
                 | MetadataRecord::ClockRestored { .. }
                 | MetadataRecord::ClusterRan { .. }
+                | MetadataRecord::ReaderLossesChanged { .. }
                 | MetadataRecord::BackupVerified { .. }
                 | MetadataRecord::TierChanged { .. }
                 | MetadataRecord::BackupsChanged { .. }

@@ -198,6 +198,9 @@ impl MetadataState {
                 Arc::make_mut(&mut self.clock_history).restore(*broker, clock.clone());
             }
             MetadataRecord::ClusterRan { period } => Arc::make_mut(&mut self.uptime).add(*period),
+            MetadataRecord::ReaderLossesChanged { losses } => {
+                self.reader_losses = Arc::clone(losses)
+            }
             MetadataRecord::ClockStepped { broker, step } => {
                 Arc::make_mut(&mut self.clock_history).add(*broker, *step);
             }
@@ -333,6 +336,10 @@ impl MetadataState {
         }
         let periods = self.uptime.periods().iter();
         records.extend(periods.map(|&period| MetadataRecord::ClusterRan { period }));
+        if self.reader_losses != Arc::default() {
+            let losses = Arc::clone(&self.reader_losses);
+            records.push(MetadataRecord::ReaderLossesChanged { losses });
+        }
         records.extend(self.disk_problems.iter().map(|(&broker, &problem)| {
             let problem = Some(problem);
             MetadataRecord::DiskChanged { broker, problem }

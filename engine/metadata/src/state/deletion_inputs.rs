@@ -60,6 +60,12 @@ impl MetadataState {
         &self.uptime
     }
 
+    /// What known readers have lost. It is empty below [`ClusterLevel::KNOWN_READERS`].
+    #[must_use]
+    pub fn reader_losses(&self) -> &Arc<highwater_types::ReaderLosses> {
+        &self.reader_losses
+    }
+
     /// The record that adds `period` to the uptime; `None` if the cluster level does not allow it.
     #[must_use]
     pub fn uptime_record(&self, period: UptimePeriod) -> Option<MetadataRecord> {

@@ -94,6 +94,7 @@ impl MetadataRecord {
         let level = match self {
             Self::LevelChanged { level } => Some(*level),
             Self::ClusterRan { .. } => Some(ClusterLevel::UPTIME),
+            Self::ReaderLossesChanged { .. } => Some(ClusterLevel::KNOWN_READERS),
             Self::TestingMarker => Some(ClusterLevel::TESTING),
             Self::TopicCreated { topic } => topic
                 .configs

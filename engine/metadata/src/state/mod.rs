@@ -103,6 +103,7 @@ pub struct MetadataState {
     /// It outlives a broker's removal and a recovery, as the broker's timestamps do.
     clock_history: Arc<highwater_types::ClockHistory>,
     uptime: Arc<highwater_types::Uptime>,
+    reader_losses: Arc<highwater_types::ReaderLosses>,
     mock_key: Option<MockKey>,
     recovery_id: RecoveryId,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,

@@ -137,6 +137,11 @@ pub enum MetadataRecord {
         /// The period, by the controller's clock.
         period: UptimePeriod,
     },
+    /// Known readers have lost messages, or an operator has acknowledged that.
+    ReaderLossesChanged {
+        /// The new state.
+        losses: Arc<highwater_types::ReaderLosses>,
+    },
     /// A broker's clock was set. The broker follows the step once it has applied this record.
     ClockStepped {
         /// The broker.
@@ -325,6 +330,7 @@ impl MetadataRecord {
             | Self::ClockStepped { .. }
             | Self::ClockRestored { .. }
             | Self::ClusterRan { .. }
+            | Self::ReaderLossesChanged { .. }
             | Self::DeadLetterAuthorChanged { .. }
             | Self::TestingMarker
             | Self::GracePeriodGranted { .. }

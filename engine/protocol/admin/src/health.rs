@@ -9,6 +9,9 @@ use serde::Serialize;
 message! {
     /// Requests the health of the cluster. The receiver first polls the other brokers.
     key 420, version 1: DescribeHealth {} -> Report;
+
+    /// Ends the reasons that report what readers have lost, and returns them. It needs cluster level 3.
+    key 421, version 1: AcknowledgeLosses {} -> Vec<Reason>;
 }
 
 /// How severe a problem is. The variants are ordered by severity.

@@ -110,6 +110,13 @@ message! {
 
     /// Reports to the controller that the sender's clock was set.
     key 15, version 1: ReportClockStep(pub ClockStep) -> ();
+
+    /// Reports to the controller what MQTT's readers have lost. It is sent from cluster level 3 on.
+    key 16, version 1: ReportReaderLosses(pub highwater_types::MqttLosses) -> ();
+
+    /// Acknowledges the stored losses, and those of links up to these counts. The response is the
+    /// state before. It is sent from cluster level 3 on.
+    key 17, version 1: ClearReaderLosses(pub highwater_types::MissedOffsets) -> Box<highwater_types::ReaderLosses>;
 }
 
 encoded! {

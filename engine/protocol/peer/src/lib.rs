@@ -28,9 +28,10 @@ mod tests;
 mod upgrade;
 
 pub use controller::{
-    AllocateProducerIds, AlterIsr, AlterIsrErrorCode, CreateTopics, Discover, Discovered,
-    Heartbeat, HeartbeatAck, Join, NewTopic, PrepareTransfer, ProbeDisk, Registration,
-    ReportClockStep, ReportDisk, ReportLogEnds, ReportLost, ReportSealed, ReportUnreadable,
+    AllocateProducerIds, AlterIsr, AlterIsrErrorCode, ClearReaderLosses, CreateTopics, Discover,
+    Discovered, Heartbeat, HeartbeatAck, Join, NewTopic, PrepareTransfer, ProbeDisk, Registration,
+    ReportClockStep, ReportDisk, ReportLogEnds, ReportLost, ReportReaderLosses, ReportSealed,
+    ReportUnreadable,
 };
 pub use frame::{
     EncodedFrame, Frame, FrameTooLarge, Notice, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES, Route,

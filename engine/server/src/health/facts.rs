@@ -75,8 +75,7 @@ pub(super) struct ClusterFacts {
     pub tolerated_failures: ToleratedFailures,
     pub backups: BackupFacts,
     pub slow_disks: SlowDisks,
-    /// The names of the links that have recently missed offsets, with their number.
-    pub missed_by_links: Vec<(String, u64)>,
+    pub losses: super::reader_losses::LossFacts,
     /// The brokers on which push links lag.
     pub link_backlogs: Vec<(BrokerId, crate::peer::BacklogHealth)>,
 }

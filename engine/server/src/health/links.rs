@@ -1,19 +1,13 @@
-//! Reports the links to other clusters that fail, wait for an operator, or have missed records.
+//! Reports the links to other clusters that fail or wait for an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use highwater_link::Uncopied;
-use highwater_metadata::MetadataState;
 use highwater_protocol_admin::links::BrokerLinkStatus;
-use highwater_types::{BrokerId, LinkId};
+use highwater_types::BrokerId;
 
 use super::facts::{DETAILS_MAX, TopicReports};
 use super::{Detail, Report, Status};
 use crate::peer::LinkHealth;
-
-/// For how long a link has a warning after its missed offsets were seen to increase.
-const MISSED_WARNING_TIME: Duration = Duration::from_secs(3600);
 
 /// What the other brokers need to know about `status`; `None` if the link is healthy on this broker.
 pub(super) fn local_health(status: &BrokerLinkStatus) -> Option<LinkHealth> {
@@ -35,7 +29,7 @@ pub(super) fn local_health(status: &BrokerLinkStatus) -> Option<LinkHealth> {
     })
 }
 
-pub(super) fn assess(reports: &TopicReports, missed: &[(String, u64)], report: &mut Report) {
+pub(super) fn assess(reports: &TopicReports, report: &mut Report) {
     let mut by_name = BTreeMap::<&str, Vec<_>>::new();
     for (id, health) in reports {
         for link in &health.unhealthy_links {
@@ -45,15 +39,6 @@ pub(super) fn assess(reports: &TopicReports, missed: &[(String, u64)], report: &
     for (name, brokers) in &by_name {
         assess_failures(name, brokers, report);
         assess_problems(name, brokers, report);
-    }
-    for (name, count) in missed {
-        let message = format!(
-            "The link {name} has recently missed {count} offset{}: the records were deleted before it \
-             copied them. Raise the retention where they come from. `highwater link status {name}` \
-             shows the partitions.",
-            if *count == 1 { "" } else { "s" }
-        );
-        report.add(Status::Warning, "link_missed_records", message);
     }
 }
 
@@ -95,80 +80,12 @@ fn assess_problems(name: &str, brokers: &[(BrokerId, &LinkHealth)], report: &mut
     (reason.count, reason.details) = (Some(count), details);
 }
 
-/// Finds the recent increases of each link's missed offsets, whose total never returns to zero.
-#[derive(Default)]
-pub(super) struct MissedOffsets(BTreeMap<LinkId, Missed>);
-
-#[derive(Clone, Copy, Default)]
-struct Missed {
-    total: u64,
-    /// The part of `total` that the warning reports.
-    recent: u64,
-    /// When the warning ends, in monotonic time.
-    expires: Duration,
-}
-
-impl MissedOffsets {
-    /// Counts nothing in `state` as recent.
-    pub(super) fn new(state: &MetadataState) -> Self {
-        let mut missed = Self::default();
-        missed.observe(state, &[], Duration::ZERO);
-        missed.0.values_mut().for_each(|link| link.recent = 0);
-        missed
-    }
-
-    /// The names of the links that have a warning at `now`, each with its recently missed offsets.
-    pub(super) fn observe(
-        &mut self,
-        state: &MetadataState,
-        local: &[BrokerLinkStatus],
-        now: Duration,
-    ) -> Vec<(String, u64)> {
-        self.0.retain(|id, _| state.links().get(*id).is_some());
-        let recent = state.links().iter().filter_map(|link| {
-            let missed = self.0.entry(link.id).or_default();
-            missed.observe(Uncopied::of(state, link, local).missed_count, now);
-            (missed.recent > 0).then(|| (link.definition.name.clone(), missed.recent))
-        });
-        recent.collect()
-    }
-}
-
-impl Missed {
-    fn observe(&mut self, total: u64, now: Duration) {
-        if now >= self.expires {
-            self.recent = 0;
-        }
-        if total > self.total {
-            self.recent = self.recent.saturating_add(total - self.total);
-            self.expires = now + MISSED_WARNING_TIME;
-        }
-        self.total = total;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
     use super::*;
     use crate::peer::TopicHealth;
-
-    #[test]
-    fn the_warning_for_missed_offsets_ends_an_hour_after_the_last_increase() {
-        let mut missed = Missed::default();
-        for (total, seconds, recent) in [
-            (5, 10, 5),
-            (7, 3000, 7),
-            (7, 6599, 7),
-            (7, 6600, 0),
-            (2, 6700, 0),
-            (3, 6800, 1),
-        ] {
-            missed.observe(total, Duration::from_secs(seconds));
-            assert_eq!(missed.recent, recent, "at {seconds} s");
-        }
-    }
 
     #[test]
     fn a_link_has_one_reason_of_each_kind_for_all_brokers() {
@@ -192,7 +109,7 @@ mod tests {
             (BrokerId(2), health(Some("refused"))),
         ];
         let mut report = Report::OK;
-        assess(&reports.into(), &[], &mut report);
+        assess(&reports.into(), &mut report);
         assert_eq!(report.codes(), ["link_down", "link_blocked"]);
         assert_eq!(report.reasons[0].brokers, [2]);
         assert_eq!(report.reasons[1].count, Some(1));

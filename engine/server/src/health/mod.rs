@@ -14,6 +14,7 @@ mod limits;
 mod link_backlog;
 mod links;
 mod monitor;
+mod reader_losses;
 mod remote;
 mod retention;
 mod rules;

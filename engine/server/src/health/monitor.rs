@@ -12,19 +12,20 @@ use highwater_broker::access::{Router, rejected_topics};
 use highwater_broker::{Broker, HostedPartition, Security};
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::MqttFrontend;
-use highwater_link::Links;
-use highwater_metadata::Topic;
+use highwater_link::{Links, missed_offsets};
 use highwater_metadata::state::{AUDIT_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_metadata::{LossesUnsupported, Topic};
 use highwater_partition::Status;
-use highwater_protocol_admin::health::DescribeHealth;
-use highwater_protocol_peer::{Handlers, Request};
+use highwater_protocol_admin::health::{AcknowledgeLosses, DescribeHealth};
+use highwater_protocol_peer::{ClearReaderLosses, Handlers, PeerRejection, Request, Response};
 use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
-use highwater_types::{BrokerId, ClusterLevel, plant};
+use highwater_types::{BrokerId, ClusterLevel, MissedOffsets, plant};
 
 use super::facts::{BrokerFacts, Brokers, ClusterFacts, Facts, TopicReports};
 use super::link_backlog;
-use super::links::{self, MissedOffsets};
+use super::links;
+use super::reader_losses::LossFacts;
 use super::remote::BackupFacts;
 use super::rules::assess;
 use super::{Report, TlsProbe, limits, retention, security, tls};
@@ -46,6 +47,9 @@ const START_CLOCK_ERROR_MS: u64 = 1_000;
 /// A broker whose last response is older counts as unreachable. One missed poll does not suffice.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(10);
 
+/// How long an acknowledgement of losses waits for the controller.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// For how long anonymous callers get the same report, unless the metadata changes.
 const CACHE_TIME: Duration = Duration::from_millis(250);
 
@@ -56,7 +60,6 @@ pub(crate) struct Monitor {
     kafka: Arc<KafkaFrontend>,
     mqtt: Arc<MqttFrontend>,
     links: Arc<Links>,
-    missed_offsets: Lock<MissedOffsets>,
     /// Security settings change only with a restart.
     security_digests: Vec<(String, u64)>,
     pub(super) tls_probe: OnceLock<TlsProbe>,
@@ -72,6 +75,7 @@ struct PollResponse {
     health: Arc<BrokerHealth>,
     topics: Arc<TopicHealth>,
     link_backlog: Option<BacklogHealth>,
+    missed: MissedOffsets,
 }
 
 struct CachedReport {
@@ -95,7 +99,6 @@ impl Monitor {
             kafka: Arc::clone(kafka),
             mqtt: Arc::clone(mqtt),
             links: Arc::clone(links),
-            missed_offsets: Lock::default(),
             security_digests: security::digests(statics, settings.security.has_authorizer),
             tls_probe: OnceLock::new(),
             offline_replicas: AtomicU64::new(0),
@@ -110,7 +113,10 @@ impl Monitor {
             Ok((this.local_health(), this.topic_health()))
         });
         handlers.add(self, async |this, _, _: DescribeLinkBacklog| {
-            Ok(link_backlog::local_health(&this.broker))
+            Ok((link_backlog::local_health(&this.broker), this.own_missed()))
+        });
+        handlers.add(self, async |this, _, _: AcknowledgeLosses| {
+            this.acknowledge_losses().await
         });
         handlers.add(self, async |this, _, _: DescribeHealth| {
             // The status is `down` whatever the others report, and most of them would time out.
@@ -125,7 +131,6 @@ impl Monitor {
 
     /// Polls the other brokers in a task of the calling thread, until the broker stops.
     pub(crate) fn start(self: &Arc<Self>) {
-        *self.missed_offsets.lock() = MissedOffsets::new(&self.broker.metadata().state());
         if self.broker.is_alone() {
             return;
         }
@@ -201,8 +206,8 @@ impl Monitor {
             .map(|it| it.id)
             .collect();
         self.responses.lock().retain(|id, _| others.contains(id));
-        let has_backlogs = self.broker.level() >= ClusterLevel::UPTIME
-            && (metadata.state().links().iter()).any(|link| link.definition.is_push());
+        let has_backlogs = self.broker.level() >= ClusterLevel::KNOWN_READERS
+            && metadata.state().links().iter().next().is_some();
         let linking = if has_backlogs { &others[..] } else { &[] };
         let (received, backlogs) = join(
             self.call_each(&others, DescribeBrokerHealth {}),
@@ -221,11 +226,13 @@ impl Monitor {
                 let health = Arc::new(health);
                 plant!("health-keeps-first-report" => let health =
                     Arc::clone(previous.map_or(&health, |it| &it.health)));
+                let (link_backlog, missed) = backlogs.remove(&id).unwrap_or_default();
                 let response = PollResponse {
                     requested_at: began,
                     health,
                     topics: Arc::new(topics),
-                    link_backlog: backlogs.remove(&id).flatten(),
+                    link_backlog,
+                    missed,
                 };
                 responses.insert(id, response);
             }
@@ -287,12 +294,7 @@ impl Monitor {
             now_ms: self.broker.runtime().wall_ms(),
         };
         cluster.deletion = retention::DeletionFacts::of(&state, self.broker.peer_clocks());
-        let now = self.broker.runtime().mono();
-        // With the current state, so that a concurrent caller cannot make an increase count twice.
-        cluster.missed_by_links =
-            self.missed_offsets
-                .lock()
-                .observe(&metadata.state(), &self.links.statuses(), now);
+        cluster.losses = LossFacts::of(&state, state.reader_losses(), &self.missed());
         let own_backlog = link_backlog::local_health(&self.broker);
         backlogs.extend(own_backlog.map(|backlog| (metadata.broker(), backlog)));
         cluster.link_backlogs = backlogs.into_iter().collect();
@@ -309,6 +311,35 @@ impl Monitor {
             brokers,
             topics,
         }
+    }
+
+    fn own_missed(&self) -> MissedOffsets {
+        missed_offsets(&self.broker.metadata().state(), &self.links.statuses())
+    }
+
+    /// What the links have missed, by the highest count that any broker has reported.
+    fn missed(&self) -> MissedOffsets {
+        let mut missed = self.own_missed();
+        for (key, count) in self.responses.lock().values().flat_map(|it| &it.missed) {
+            let known = missed.entry(*key).or_default();
+            *known = (*count).max(*known);
+        }
+        missed
+    }
+
+    /// Handles [`AcknowledgeLosses`].
+    async fn acknowledge_losses(&self) -> Response<AcknowledgeLosses> {
+        if self.broker.level() < ClusterLevel::KNOWN_READERS {
+            return Err(PeerRejection::impossible(LossesUnsupported));
+        }
+        self.poll().await;
+        let missed = self.missed();
+        let request = ClearReaderLosses(missed.clone());
+        let before = self.broker.call_controller(request, COMMIT_TIMEOUT).await;
+        let before = before.map_err(PeerRejection::unavailable)??;
+        let mut report = Report::OK;
+        LossFacts::of(&self.broker.metadata().state(), &before, &missed).describe("", &mut report);
+        Ok(report.reasons)
     }
 
     fn count_offline_replicas(&self) {

@@ -101,7 +101,8 @@ pub(super) fn assess(facts: &Facts) -> Report {
     tls::assess(&facts.brokers, &mut report);
     dead_letters::assess(&facts.topics, &mut report);
     unmappable::assess(&facts.topics, &mut report);
-    links::assess(&facts.topics, &facts.cluster.missed_by_links, &mut report);
+    links::assess(&facts.topics, &mut report);
+    facts.cluster.losses.assess(&mut report);
     for (id, backlog) in &facts.cluster.link_backlogs {
         link_backlog::assess(*id, backlog, &mut report);
     }

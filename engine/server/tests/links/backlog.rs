@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use highwater_protocol_admin::health::AcknowledgeLosses;
 use highwater_protocol_admin::links::AddLink;
 use highwater_protocol_kafka::batch::{self, WireBatch};
 use highwater_protocol_mqtt::{Packet, Publish, Sender, Version};
@@ -115,6 +116,34 @@ fn the_age_limit_waits_for_a_link_unless_the_operator_has_set_it() {
             assert_eq!(stored_count(&site, "t"), 0);
         });
     }
+}
+
+#[test]
+fn a_loss_stays_in_health_until_it_is_acknowledged() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let (mut site, mut hub) = start(&runtime, &[CHECKS, ("log.retention.ms", "5000")]).await;
+        hub.client.auto_create("t").await;
+        let acknowledged = async |site: &Node| {
+            let reasons = site.admin(AcknowledgeLosses {}).await.expect("it commits");
+            Vec::from_iter(reasons.into_iter().map(|it| it.message))
+        };
+        for values in [&["a", "b"][..], &["c"]] {
+            runtime.sim_net().block(SITE, HUB);
+            runtime.sleep(Duration::from_secs(60)).await;
+            site.produce(values).await;
+            runtime.sleep(Duration::from_secs(60)).await;
+            reconnect(&runtime).await;
+            site.produce(&["later"]).await;
+            runtime.sleep(Duration::from_secs(4_000)).await;
+            assert_eq!(health_codes(&site), ["link_missed_records"]);
+            let expected = format!("The link up has missed {} offset", values.len());
+            let messages = acknowledged(&site).await;
+            assert!(messages[0].starts_with(&expected), "{messages:?}");
+            assert_eq!(health_codes(&site), [""; 0]);
+            assert_eq!(acknowledged(&site).await, [""; 0]);
+        }
+    });
 }
 
 #[test]

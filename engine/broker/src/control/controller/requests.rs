@@ -6,9 +6,9 @@ use std::sync::Arc;
 use highwater_metadata::state::{AlterIsrError, CapacityError, CreateTopicError, Loss};
 use highwater_metadata::{CommitError, NewTopic, Topic};
 use highwater_protocol_peer::{
-    AllocateProducerIds, AlterIsr, AlterIsrErrorCode, CreateTopics, Handlers, Heartbeat, Join,
-    PeerRejection, Registration, ReportClockStep, ReportDisk, ReportLogEnds, ReportLost,
-    ReportSealed, ReportUnreadable, Response,
+    AllocateProducerIds, AlterIsr, AlterIsrErrorCode, ClearReaderLosses, CreateTopics, Handlers,
+    Heartbeat, Join, PeerRejection, Registration, ReportClockStep, ReportDisk, ReportLogEnds,
+    ReportLost, ReportReaderLosses, ReportSealed, ReportUnreadable, Response,
 };
 use highwater_runtime::warn;
 use highwater_types::{BrokerId, Principal, TopicIdPartition, UnsupportedLevel};
@@ -69,6 +69,18 @@ impl Controller {
             this.check_registered(&from)?;
             let recorded = this.ctx.metadata.record_clock_step(from.node, step).await;
             recorded.map_err(commit_rejection)
+        });
+        handlers.add(self, async |this, _, ReportReaderLosses(losses)| {
+            this.check_active()?;
+            let recorded = this.ctx.metadata.record_losses(&losses).await;
+            recorded.map_err(commit_rejection)
+        });
+        handlers.add(self, async |this, _, ClearReaderLosses(missed)| {
+            this.check_active()?;
+            let before = this.ctx.metadata.acknowledge_losses(&missed).await;
+            let before = before.map_err(commit_rejection)?;
+            this.await_propagation().await;
+            Ok(Box::new(Arc::unwrap_or_clone(before)))
         });
         handlers.add(self, async |this, _, _: AllocateProducerIds| {
             this.check_active()?;

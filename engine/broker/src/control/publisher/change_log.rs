@@ -122,6 +122,7 @@ impl MetadataPublisher {
             | MetadataRecord::ClockStepped { .. }
             | MetadataRecord::ClockRestored { .. }
             | MetadataRecord::ClusterRan { .. }
+            | MetadataRecord::ReaderLossesChanged { .. }
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::RebalanceChanged { .. }
             | MetadataRecord::DecommissionChanged { .. }

@@ -129,6 +129,7 @@ impl MetadataPublisher {
             | MetadataRecord::ClockStepped { .. }
             | MetadataRecord::ClockRestored { .. }
             | MetadataRecord::ClusterRan { .. }
+            | MetadataRecord::ReaderLossesChanged { .. }
             | MetadataRecord::AclChanged { .. }
             | MetadataRecord::CredentialChanged { .. }
             | MetadataRecord::UsersInitialized

@@ -102,6 +102,9 @@ pub(crate) fn record(
             CLUSTER,
             &format!("decommission={ids:?}{throttle}"),
         );
+    } else if let Some((admin::health::AcknowledgeLosses {}, reasons)) = decode(request, response) {
+        let codes = Vec::from_iter(reasons.into_iter().flatten().map(|reason| reason.code));
+        write("AcknowledgeLosses", CLUSTER, &codes.join(", "));
     } else if request.is::<admin::TakeOverStore>() {
         write("TakeOverStore", CLUSTER, "");
     } else if request.is::<admin::CancelRebalance>() {
