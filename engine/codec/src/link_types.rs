@@ -9,7 +9,7 @@ use highwater_types::{
     StoredProgress,
 };
 
-use crate::{converted, fields, tagged};
+use crate::{BadReason, Field, Input, Output, converted, fields, tagged};
 
 converted!(LinkId, u64, |id| id.0, |id| Some(Self(*id)));
 converted!(
@@ -52,10 +52,49 @@ fields!(LinkDefinition {
     login: LinkLogin,
 });
 
-tagged!(LinkDirection {
-    1 Push { prefix, codec },
-    2 Pull { groups, follows_settings, follows_deletions },
-});
+/// Cluster level 3 adds the tag 3, for a push link that drops its oldest records.
+impl Field for LinkDirection {
+    const LEN_MIN: usize = 1;
+
+    fn put(&self, out: &mut Output) {
+        match self {
+            Self::Push {
+                prefix,
+                codec,
+                drops_oldest,
+            } => {
+                (if *drops_oldest { 3_u8 } else { 1 }).put(out);
+                prefix.put(out);
+                codec.put(out);
+            }
+            Self::Pull {
+                groups,
+                follows_settings,
+                follows_deletions,
+            } => {
+                2_u8.put(out);
+                groups.put(out);
+                (*follows_settings, *follows_deletions).put(out);
+            }
+        }
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        match u8::take(input)? {
+            tag @ (1 | 3) => Ok(Self::Push {
+                prefix: Field::take(input)?,
+                codec: Field::take(input)?,
+                drops_oldest: tag == 3,
+            }),
+            2 => Ok(Self::Pull {
+                groups: Field::take(input)?,
+                follows_settings: Field::take(input)?,
+                follows_deletions: Field::take(input)?,
+            }),
+            tag => Err(BadReason::Tag(tag)),
+        }
+    }
+}
 
 fields!(LinkLogin {
     tls: Option<LinkTls>,

@@ -120,6 +120,8 @@ impl Links {
 
     /// A site may be set up before its network, so only a failure that a retry cannot end is an error.
     async fn add(&self, request: AddLink) -> Response<AddLink> {
+        highwater_metadata::links::check_level(&request.definition, self.broker.level())
+            .map_err(PeerRejection::impossible)?;
         check_definition(&request.definition).map_err(PeerRejection::impossible)?;
         let dialer = Arc::clone(&self.dialer.lock());
         let client = remote::new_client(&self.broker, dialer, &self.memory, &request.definition);

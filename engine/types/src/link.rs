@@ -46,6 +46,8 @@ pub enum LinkDirection {
         prefix: String,
         /// The codec, as in the attributes of a record batch: 0 to 4.
         codec: u8,
+        /// Whether the default limits delete what the link has not sent, so that no writer waits for it.
+        drops_oldest: bool,
     },
     /// This cluster mirrors topics of the other one, with equal offsets.
     Pull {
@@ -96,6 +98,18 @@ impl LinkDefinition {
     #[must_use]
     pub fn is_push(&self) -> bool {
         matches!(self.direction, LinkDirection::Push { .. })
+    }
+
+    /// Whether this is a push link to which the default limits do not yield.
+    #[must_use]
+    pub fn drops_oldest(&self) -> bool {
+        matches!(
+            self.direction,
+            LinkDirection::Push {
+                drops_oldest: true,
+                ..
+            }
+        )
     }
 
     /// Whether the link copies the topic `name`. The names of internal topics start with `__`, and no

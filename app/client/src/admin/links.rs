@@ -152,12 +152,17 @@ fn problems<'a>(summary: &LinkSummary<'a>) -> Vec<ProblemView<'a>> {
 fn options(definition: &LinkDefinition) -> Vec<(&'static str, String)> {
     let mut options = vec![("topics", definition.topics.to_string())];
     match &definition.direction {
-        LinkDirection::Push { prefix, codec } => {
+        LinkDirection::Push {
+            prefix,
+            codec,
+            drops_oldest,
+        } => {
             let codec = Codec::from_wire((*codec).into()).map_or("unknown", Codec::name);
             options.extend([
                 ("prefix", prefix.clone()),
                 ("compression", codec.to_owned()),
             ]);
+            options.extend(drops_oldest.then(|| ("drop-oldest", true.to_string())));
         }
         LinkDirection::Pull {
             groups,

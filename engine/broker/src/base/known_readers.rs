@@ -3,7 +3,7 @@
 //! The metadata has the position of each push link, so every replica knows it, also after a failover.
 
 use highwater_metadata::TopicSettings;
-use highwater_types::{LinkProgress, Offset, TopicIdPartition, plant};
+use highwater_types::{LinkDefinition, LinkProgress, Offset, TopicIdPartition, plant};
 
 use crate::base::context::BrokerContext;
 
@@ -28,7 +28,7 @@ impl Default for Awaited {
 impl Awaited {
     /// For the partition `key`, of a topic with `settings`.
     pub(crate) fn of(ctx: &BrokerContext, key: TopicIdPartition, settings: &TopicSettings) -> Self {
-        let first = first_unread(ctx, key);
+        let first = first_unsent(ctx, key);
         if first == Offset::MAX {
             return Self::default();
         }
@@ -56,19 +56,37 @@ pub(crate) fn unlimited_from(
     if is_limited {
         Offset::MAX
     } else {
-        first_unread(ctx, key)
+        first_unsent(ctx, key)
     }
 }
 
-/// The first offset of `key` that a push link has not sent; `Offset::MAX` without such a link.
-pub(crate) fn first_unread(ctx: &BrokerContext, key: TopicIdPartition) -> Offset {
+/// The offset of `key` from which compaction keeps tombstones. A link that drops its oldest records
+/// counts too, because it could not count a tombstone as missed.
+pub(crate) fn first_uncopied(ctx: &BrokerContext, key: TopicIdPartition) -> Offset {
+    lowest_position(ctx, key, |_| true)
+}
+
+/// The offset of `key` from which the default limits keep records for links.
+fn first_unsent(ctx: &BrokerContext, key: TopicIdPartition) -> Offset {
+    lowest_position(ctx, key, |link| !link.drops_oldest())
+}
+
+/// The first offset of `key` that a push link for which `counts` holds has not sent; `Offset::MAX`
+/// without such a link.
+fn lowest_position(
+    ctx: &BrokerContext,
+    key: TopicIdPartition,
+    counts: fn(&LinkDefinition) -> bool,
+) -> Offset {
     plant!("retention-ignores-links" => return Offset::MAX);
     let state = ctx.metadata.state();
     let Some(topic) = state.topic_by_id(key.topic) else {
         return Offset::MAX;
     };
     let links = state.links().iter();
-    let pushing = links.filter(|link| link.definition.is_push() && state.is_linked(link, topic));
+    let pushing = links.filter(|link| {
+        link.definition.is_push() && counts(&link.definition) && state.is_linked(link, topic)
+    });
     let positions = pushing.map(|link| {
         let stored = state.links().progress(link.id, key);
         match stored.map(|stored| &stored.progress) {

@@ -88,7 +88,7 @@ pub(super) enum Event {
 
 impl Session {
     pub(super) fn new(context: &Arc<LinkContext>, link: Arc<Link>) -> Self {
-        let LinkDirection::Push { prefix, codec } = link.definition.direction.clone() else {
+        let LinkDirection::Push { prefix, codec, .. } = link.definition.direction.clone() else {
             unreachable!("the direction of a link never changes")
         };
         Self {

@@ -382,6 +382,7 @@ pub(super) fn link_records() -> Vec<MetadataRecord> {
     let sends = LinkDirection::Push {
         prefix: "p.".to_owned(),
         codec: 4,
+        drops_oldest: false,
     };
     let mirrors = LinkDirection::Pull {
         groups: NamePatterns::parse("g*"),

@@ -1,7 +1,9 @@
 //! Validates the definition of a link, and the change of one.
 
 use highwater_sasl::Mechanism;
-use highwater_types::{Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, NamePatterns};
+use highwater_types::{
+    ClusterLevel, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, NamePatterns,
+};
 
 use crate::bridges::{is_valid_name, parse_address};
 use crate::state::check_topic_name;
@@ -81,7 +83,7 @@ pub fn check_definition(definition: &LinkDefinition) -> Result<(), LinkError> {
         "it must be at least 1",
     )?;
     match &definition.direction {
-        LinkDirection::Push { prefix, codec } => {
+        LinkDirection::Push { prefix, codec, .. } => {
             require(
                 check_topic_name(&format!("{prefix}t")).is_ok() && !prefix.starts_with("__"),
                 "--prefix",
@@ -94,6 +96,18 @@ pub fn check_definition(definition: &LinkDefinition) -> Result<(), LinkError> {
         }
     }
     check_login(&definition.login)
+}
+
+/// Checks that the brokers of a cluster at `level` can decode `definition`.
+///
+/// # Errors
+/// [`LinkError::Invalid`].
+pub fn check_level(definition: &LinkDefinition, level: ClusterLevel) -> Result<(), LinkError> {
+    require(
+        !definition.drops_oldest() || level >= ClusterLevel::KNOWN_READERS,
+        "--drop-oldest",
+        "it needs cluster level 3; see `highwater cluster upgrade status`",
+    )
 }
 
 /// The link that `definition` creates with `new_id`, or that replaces `old`. `found` is the id of the

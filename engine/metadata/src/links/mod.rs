@@ -15,7 +15,7 @@ use highwater_types::{
 use crate::MetadataRecord;
 
 pub(crate) use definition::{LINKS_MAX, changed_link};
-pub use definition::{LinkError, check_definition};
+pub use definition::{LinkError, check_definition, check_level};
 pub use mirrored_topic::{FOLLOWED_SETTINGS, MirrorChange, MirrorError, link_principal};
 
 /// A topic that a pull link fills. It is read-only for clients until the link is removed.

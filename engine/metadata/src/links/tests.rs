@@ -32,6 +32,7 @@ fn push() -> LinkDefinition {
         direction: LinkDirection::Push {
             prefix: String::new(),
             codec: 0,
+            drops_oldest: false,
         },
         bytes_per_s_max: None,
         login: LinkLogin {

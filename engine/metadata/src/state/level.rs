@@ -95,6 +95,9 @@ impl MetadataRecord {
             Self::LevelChanged { level } => Some(*level),
             Self::ClusterRan { .. } => Some(ClusterLevel::UPTIME),
             Self::ReaderLossesChanged { .. } => Some(ClusterLevel::KNOWN_READERS),
+            Self::LinkChanged { link } if link.definition.drops_oldest() => {
+                Some(ClusterLevel::KNOWN_READERS)
+            }
             Self::TestingMarker => Some(ClusterLevel::TESTING),
             Self::TopicCreated { topic } => topic
                 .configs

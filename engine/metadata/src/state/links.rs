@@ -65,6 +65,7 @@ impl MetadataState {
         replaces: bool,
     ) -> Result<MetadataRecord, LinkError> {
         check_definition(definition)?;
+        crate::links::check_level(definition, self.level())?;
         if remote_cluster_id == Some(self.cluster_id()) {
             return Err(LinkError::OwnCluster);
         }

@@ -184,7 +184,18 @@ impl LinkStatus {
 pub fn describe_definition(definition: &LinkDefinition) -> String {
     let (addresses, topics) = (definition.bootstrap.join(","), &definition.topics);
     let mut text = match &definition.direction {
-        LinkDirection::Push { prefix, .. } => format!("to={addresses}, prefix={prefix}"),
+        LinkDirection::Push {
+            prefix,
+            drops_oldest,
+            ..
+        } => {
+            let option = if *drops_oldest {
+                ", drop_oldest=true"
+            } else {
+                ""
+            };
+            format!("to={addresses}, prefix={prefix}{option}")
+        }
         LinkDirection::Pull {
             follows_settings,
             follows_deletions,

@@ -34,8 +34,8 @@ pub(super) fn assess(id: BrokerId, backlog: &BacklogHealth, report: &mut Report)
         "Broker {id} keeps {} MiB of records that wait for push links.",
         backlog.bytes.div_ceil(1 << 20)
     );
-    let remedy = "`highwater link status` shows the cause. To delete the oldest records instead, set \
-                  retention.bytes on their topics.";
+    let remedy = "`highwater link status` shows the cause. To delete the oldest records instead, give \
+                  the link --drop-oldest.";
     let reason = match backlog.seconds_left {
         _ if backlog.holds_writers_back => {
             let state = "Its volume is nearly full, so writers to their topics wait.";

@@ -36,7 +36,11 @@ pub(super) async fn generate(broker: &TestBroker, client: &mut KafkaClient) -> T
         broker,
         "up",
         "packed",
-        LinkDirection::Push { prefix, codec },
+        LinkDirection::Push {
+            prefix,
+            codec,
+            drops_oldest: false,
+        },
     )
     .await;
     let pull = LinkDirection::Pull {

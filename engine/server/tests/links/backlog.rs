@@ -20,6 +20,14 @@ const CHECKS: (&str, &str) = ("log.retention.check.interval.ms", "1000");
 
 /// A site that pushes all topics but `local` to a hub that it cannot reach.
 async fn start(runtime: &TestRuntime, settings: &[(&str, &str)]) -> (Node, Node) {
+    start_link(runtime, settings, false).await
+}
+
+async fn start_link(
+    runtime: &TestRuntime,
+    settings: &[(&str, &str)],
+    drops_oldest: bool,
+) -> (Node, Node) {
     let site = Node::start(runtime, SITE, settings).await;
     let hub = Node::start(&runtime.machine(HUB), HUB, &[]).await;
     let definition = LinkDefinition {
@@ -29,6 +37,7 @@ async fn start(runtime: &TestRuntime, settings: &[(&str, &str)]) -> (Node, Node)
         direction: LinkDirection::Push {
             prefix: String::new(),
             codec: 0,
+            drops_oldest,
         },
         bytes_per_s_max: None,
         login: LinkLogin::default(),
@@ -67,15 +76,16 @@ fn health_codes(node: &Node) -> Vec<String> {
 }
 
 #[test]
-fn the_budget_waits_for_a_link_unless_the_operator_has_set_it() {
-    for (settings, is_whole) in [
-        (&[][..], true),
-        (&[("mqtt.retention.bytes", "1048576")], false),
+fn the_budget_waits_for_a_link_unless_the_operator_has_set_it_or_the_link_drops() {
+    for (settings, drops_oldest, is_whole) in [
+        (&[][..], false, true),
+        (&[("mqtt.retention.bytes", "1048576")], false, false),
+        (&[], true, false),
     ] {
         let runtime = TestRuntime::new(1);
         runtime.set_volume_bytes(4 * MIB);
         runtime.block_on(async {
-            let (site, hub) = start(&runtime, settings).await;
+            let (site, hub) = start_link(&runtime, settings, drops_oldest).await;
             let mut device = site.mqtt_client().await;
             for _ in 0..300 {
                 let payload = [0; 10_000].map(|_| runtime.draw("payload") as u8);
@@ -89,6 +99,7 @@ fn the_budget_waits_for_a_link_unless_the_operator_has_set_it() {
             }
             reconnect(&runtime).await;
             assert_eq!(stored_count(&hub, MESSAGES) == 300, is_whole);
+            assert_eq!(health_codes(&site) == ["link_missed_records"], !is_whole);
             assert!(
                 stored_count(&site, MESSAGES) < 110,
                 "the budget applies again"

@@ -53,7 +53,11 @@ impl Node {
             name: "up".to_owned(),
             bootstrap: vec![format!("10.0.0.{node}:9092")],
             topics: NamePatterns::parse("*"),
-            direction: LinkDirection::Push { prefix, codec },
+            direction: LinkDirection::Push {
+                prefix,
+                codec,
+                drops_oldest: false,
+            },
             bytes_per_s_max: None,
             login: LinkLogin::default(),
         };

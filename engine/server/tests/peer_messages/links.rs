@@ -97,6 +97,7 @@ fn push() -> LinkDefinition {
         direction: LinkDirection::Push {
             prefix: "p".into(),
             codec: 3,
+            drops_oldest: false,
         },
         bytes_per_s_max: Some(10),
         login: LinkLogin {

@@ -66,6 +66,9 @@ pub(in crate::command) struct AddArgs {
     /// Compression codec.
     #[arg(long, value_enum, default_value = "lz4", conflicts_with = "from", help_heading = PUSH)]
     compression: Compression,
+    /// During an outage, let the default limits delete unsent records, so that no writer has to wait.
+    #[arg(long, conflicts_with = "from", help_heading = PUSH)]
+    drop_oldest: bool,
     /// The consumer groups whose offsets to copy, with commas [default: none].
     #[arg(long, value_name = "LIST", conflicts_with = "to", help_heading = PULL)]
     groups: Option<String>,
@@ -145,6 +148,7 @@ impl AddArgs {
             LinkDirection::Push {
                 prefix: self.prefix.clone().unwrap_or_default(),
                 codec: self.compression.codec().wire() as u8,
+                drops_oldest: self.drop_oldest,
             }
         } else {
             LinkDirection::Pull {

@@ -53,6 +53,13 @@ pub fn of_replacement(old: &LinkStatus, new: &LinkDefinition) -> Vec<String> {
             .into_iter()
             .filter(|partition| !new.selects_topic(&partition.topic));
         let mut losses = Vec::from_iter(dropped.filter_map(unsent));
+        if new.drops_oldest() && !old.definition.drops_oldest() {
+            losses.push(
+                "With --drop-oldest, the default limits delete records that the link has not sent, \
+                 also those that wait now."
+                    .to_owned(),
+            );
+        }
         if old.definition.topics != new.topics {
             losses.extend(unknown(old));
         }
