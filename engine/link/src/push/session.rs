@@ -167,6 +167,10 @@ impl Session {
                 _ => self.connect(id, sender, now),
             }
         }
+        if !sender.needs_producer() {
+            // Retention may have deleted the records that waited for one, so no retry would end it.
+            self.producer_id.failure = None;
+        }
         if sender.needs_producer() && !self.producer_id.is_running {
             times.push(self.producer_id.not_before);
             if now >= self.producer_id.not_before {

@@ -6,7 +6,7 @@ use highwater_protocol_admin::health::AcknowledgeLosses;
 use highwater_protocol_admin::links::AddLink;
 use highwater_protocol_kafka::batch::{self, WireBatch};
 use highwater_protocol_mqtt::{Packet, Publish, Sender, Version};
-use highwater_testbed::{MqttClient, TestRuntime, message};
+use highwater_testbed::{KafkaClient, MqttClient, TestRuntime, message};
 use highwater_types::{LinkDefinition, LinkDirection, LinkLogin, NamePatterns};
 
 use super::push::{HUB, MESSAGES, Node, SITE};
@@ -139,13 +139,14 @@ fn a_loss_stays_in_health_until_it_is_acknowledged() {
             let reasons = site.admin(AcknowledgeLosses {}).await.expect("it commits");
             Vec::from_iter(reasons.into_iter().map(|it| it.message))
         };
+        reconnect(&runtime).await;
         for values in [&["a", "b"][..], &["c"]] {
             runtime.sim_net().block(SITE, HUB);
             runtime.sleep(Duration::from_secs(60)).await;
+            site.client = KafkaClient::connect(&runtime, &site.broker.kafka_address()).await;
             site.produce(values).await;
             runtime.sleep(Duration::from_secs(60)).await;
             reconnect(&runtime).await;
-            site.produce(&["later"]).await;
             runtime.sleep(Duration::from_secs(4_000)).await;
             assert_eq!(health_codes(&site), ["link_missed_records"]);
             let expected = format!("The link up has missed {} offset", values.len());
