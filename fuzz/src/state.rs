@@ -96,5 +96,9 @@ fn records(input: &[u8]) -> impl Iterator<Item = Record> {
 fn retained_record(input: &[u8]) -> bool {
     let _ = RetainedMessage::decode(input, &mut BytesMut::new())
         .map(|it| it.message.user_properties().count());
-    matches!(FrameView::decode(input, Position(0)), Ok(Some(frame)) if mqtt::retained_record(&frame))
+    let Ok(Some(frame)) = FrameView::decode(input, Position(0)) else {
+        return false;
+    };
+    // Both topics store frames in the value of a record.
+    mqtt::retained_record(&frame) | mqtt::queued_record(&frame)
 }

@@ -3,7 +3,7 @@
 
 use highwater_broker::RetentionBudget;
 use highwater_metadata::Topic;
-use highwater_metadata::settings::{Configs, Layers, StaticSettings};
+use highwater_metadata::settings::{Configs, Layers, StaticSettings, UNREAD_SETTING};
 use highwater_runtime::{Disk, Runtime};
 
 use crate::NodeError;
@@ -12,7 +12,7 @@ use crate::NodeError;
 const FILE: &str = "retention.properties";
 
 /// The keys of each such setting, in the order of their precedence.
-const KEYS: [&[&str]; 3] = [
+const KEYS: [&[&str]; 4] = [
     &[
         "log.retention.ms",
         "log.retention.minutes",
@@ -20,6 +20,7 @@ const KEYS: [&[&str]; 3] = [
     ],
     &["log.cleanup.policy"],
     &["mqtt.retention.bytes"],
+    &[UNREAD_SETTING],
 ];
 
 /// Checks that `settings` have a value for each setting that [`store`] has recorded.
@@ -65,6 +66,8 @@ pub(crate) async fn store(runtime: &Runtime, settings: &StaticSettings) {
         own.retention_ms.is_none() || own.retention_ms > default.retention_ms,
         !own.cleanup_policy.delete,
         budget(settings) > budget(&defaults),
+        // Its default also depends on the free space.
+        settings.value(UNREAD_SETTING).is_some(),
     ];
     let keys = KEYS
         .iter()

@@ -11,6 +11,8 @@ mod topics;
 
 use std::str::FromStr;
 
+use highwater_types::ClusterLevel;
+
 use crate::mapping::{filter, unescape};
 pub use topics::BridgeTopic;
 use topics::TopicGroup;
@@ -38,6 +40,8 @@ pub struct BridgeDefinition {
     pub tries_private: bool,
     /// The sessions that each connection starts clean.
     pub clean_session: Sides,
+    /// Whether the default limits delete what the bridge has not sent, so that no publisher waits for it.
+    pub drops_oldest: bool,
     /// Where the state of the connection is published.
     pub notifications: Sides,
     /// The topic name for that; `None` derives it from the client id.
@@ -140,6 +144,16 @@ pub fn parse(text: &str) -> Result<Vec<BridgeDefinition>, BridgeError> {
     Ok(all)
 }
 
+/// The cluster level from which the valid setting `text` may be stored.
+pub(crate) fn level_of(text: &str) -> ClusterLevel {
+    let mut words = text.split_whitespace();
+    if words.any(|word| word.starts_with("drop.oldest=")) {
+        ClusterLevel::KNOWN_READERS
+    } else {
+        ClusterLevel::FIRST
+    }
+}
+
 impl FromStr for BridgeDefinition {
     type Err = BridgeError;
 
@@ -188,6 +202,12 @@ impl FromStr for BridgeDefinition {
 }
 
 impl BridgeDefinition {
+    /// Whether the default limits keep what the bridge has not sent.
+    #[must_use]
+    pub fn keeps_backlog(&self) -> bool {
+        !self.drops_oldest && !self.clean_session.local
+    }
+
     fn set(&mut self, key: &str, value: String) -> Result<(), BridgeError> {
         let number = || {
             value
@@ -214,6 +234,7 @@ impl BridgeDefinition {
                 let (address, _) = url.ok_or_else(|| error(key, "it must be HOST:PORT"))?;
                 self.fallbacks.push(address);
             }
+            ("drop.oldest", _) => self.drops_oldest = parse_bool(key, &value)?,
             ("round.robin", _) => self.is_round_robin = parse_bool(key, &value)?,
             ("try.private", _) => self.tries_private = parse_bool(key, &value)?,
             ("outgoing.retain", _) => self.sends_retain_flag = parse_bool(key, &value)?,

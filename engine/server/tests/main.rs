@@ -31,5 +31,6 @@ mod share;
 mod streaming;
 mod support;
 mod topic_churn;
+mod unread;
 mod unsupported;
 mod wrong_clocks;

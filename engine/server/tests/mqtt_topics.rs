@@ -79,7 +79,8 @@ fn health_warns_only_of_matching_unread_messages_and_their_deletion_is_counted()
         assert_eq!(state(), (false, 1, 0));
 
         publish(&runtime, client, "telemetry", 200).await;
-        assert_eq!(state(), (true, 0, 3));
+        assert_eq!(state(), (false, 0, 3));
+        assert_eq!(server.health().codes(), ["mqtt_unread_deleted"]);
     });
 }
 

@@ -79,6 +79,8 @@ fn the_messages_of_level_3_have_their_golden_bytes() {
         exchange(ReportReaderLosses(mqtt), [()]),
         exchange(ClearReaderLosses(missed), [losses]),
         exchange(health::AcknowledgeLosses {}, [reasons]),
+        mqtt::queued().concat(),
+        links::dropping(),
     ]
     .concat();
     sample::check(&samples, "peer-level-3", ClusterLevel::UPTIME);

@@ -15,7 +15,7 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
     (
         ClusterLevel::UPTIME,
         "0.3.0",
-        "Time in which the cluster did not run does not count for retention. Health reports the backlog of push links on every broker.",
+        "Time in which the cluster did not run does not count for retention. Default limits keep what MQTT sessions and bridges wait for. Health reports backlogs on every broker, and losses until they are acknowledged.",
     ),
 ];
 

@@ -80,6 +80,7 @@ kinds! {
         MqttUnreleased "mqtt_unreleased_bytes" "QoS 2 publishes that await PUBREL",
         MqttSharedGroups "mqtt_shared_group_bytes" "MQTT shared subscriptions",
         MqttRetained "mqtt_retained_name_bytes" "Names of retained MQTT messages",
+        MqttQueueIndex "mqtt_queue_index_bytes" "Index of the unread MQTT messages beyond retention",
     }
     Buffers {
         ConnectionInput "connection_input_bytes" "Logins and TLS records in progress",

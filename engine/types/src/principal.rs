@@ -26,6 +26,12 @@ impl Principal {
         Self::user(Self::ANONYMOUS)
     }
 
+    /// The owner of the state that belongs to no user, such as internal topics, ACLs and quotas.
+    #[must_use]
+    pub fn cluster() -> Self {
+        Self::user("(cluster)")
+    }
+
     /// The clients at `address` that have not logged in yet. An IPv6 host can use any address of
     /// its /64 network, so that network is one principal.
     #[must_use]

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_kafka_log::metadata::{ClusterMetadata, METADATA_TOPIC, TopicMetadata};
 use highwater_metadata::settings::Configs;
 use highwater_metadata::state::{
-    AUDIT_TOPIC, Limits, OFFSETS_TOPIC, PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC,
-    TRANSACTIONS_TOPIC, check_topic_name,
+    AUDIT_TOPIC, Limits, OFFSETS_TOPIC, PRESENCE_TOPIC, QUEUED_TOPIC, RETAINED_TOPIC,
+    SESSIONS_TOPIC, TRANSACTIONS_TOPIC, check_topic_name,
 };
 use highwater_metadata::{PartitionState, Topic};
 use highwater_types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
@@ -19,10 +19,11 @@ use super::source::Replica;
 use crate::ToolError;
 
 /// Internal topics whose records would mean nothing, or something else, to Highwater.
-const SKIPPED_TOPICS: [&str; 5] = [
+const SKIPPED_TOPICS: [&str; 6] = [
     "__share_group_state",
     AUDIT_TOPIC,
     PRESENCE_TOPIC,
+    QUEUED_TOPIC,
     RETAINED_TOPIC,
     SESSIONS_TOPIC,
 ];

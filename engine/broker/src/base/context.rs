@@ -25,6 +25,7 @@ use crate::base::limits::disk_space::DiskSpace;
 use crate::base::limits::group_writes::GroupWrites;
 use crate::base::limits::link_backlog::SharedLinkBacklog;
 use crate::base::limits::ownerless_retained::OwnerlessRetained;
+use crate::base::limits::pending_deletions::PendingDeletions;
 use crate::base::limits::producer_usage::ProducerUsage;
 use crate::base::limits::rejected_topics::RejectedTopics;
 use crate::base::limits::request_memory::RequestMemory;
@@ -69,6 +70,7 @@ pub(crate) struct BrokerContext {
     pub(crate) rejected_topics: RejectedTopics,
     pub(crate) budget: RetentionBudget,
     pub(crate) link_backlog: SharedLinkBacklog,
+    pub(crate) pending_deletions: PendingDeletions,
     pub(crate) peer_clocks: PeerClocks,
     pub(crate) producer_usage: ProducerUsage,
     pub(crate) request_memory: RequestMemory,
@@ -149,6 +151,7 @@ impl BrokerContext {
             rejected_topics: RejectedTopics::default(),
             budget: RetentionBudget::default(),
             link_backlog: SharedLinkBacklog::default(),
+            pending_deletions: PendingDeletions::default(),
             stopping: AtomicBool::new(false),
         })
     }

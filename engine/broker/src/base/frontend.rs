@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_protocol_peer::Handlers;
 use highwater_record::StagedBatch;
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
 /// One client protocol on top of the core. The core may call it from any thread; no method blocks.
@@ -42,6 +43,22 @@ pub trait Frontend: Send + Sync + 'static {
         Offset::MAX
     }
 
+    /// What this front end does for its stored readers before retention deletes records of `topic`.
+    /// It then serves [`crate::PendingDeletions`].
+    fn unread_records(&self, _topic: TopicId) -> UnreadRecords {
+        UnreadRecords::default()
+    }
+
+    /// DeleteRecords has deleted the records of `partition` below `end`: deletes their copies too.
+    /// After `false`, the request must fail, so that it is repeated.
+    fn delete_copies(
+        self: Arc<Self>,
+        _partition: TopicIdPartition,
+        _end: Offset,
+    ) -> LocalBoxFuture<'static, bool> {
+        Box::pin(async { true })
+    }
+
     /// This front end's compacted topics. They get a part of the retention budget's size, and a backup
     /// copies them first, because their records refer to offsets in other topics.
     fn compacted_topics(&self) -> &'static [&'static str] {
@@ -55,6 +72,15 @@ pub trait Frontend: Send + Sync + 'static {
     }
 }
 
+/// What a front end does with the records that its readers wait for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnreadRecords {
+    /// Whether it copies them before a default limit deletes them.
+    pub are_copied: bool,
+    /// Whether it counts them before a set limit deletes them.
+    pub are_counted: bool,
+}
+
 /// The front ends of a broker. They own the core, so the core refers to them weakly.
 #[derive(Default)]
 pub(crate) struct Frontends(OnceLock<Vec<Weak<dyn Frontend>>>);
@@ -66,7 +92,7 @@ impl Frontends {
         assert!(attached.is_ok(), "front ends are attached once");
     }
 
-    fn iter(&self) -> impl Iterator<Item = Arc<dyn Frontend>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Arc<dyn Frontend>> {
         self.0.get().into_iter().flatten().filter_map(Weak::upgrade)
     }
 
@@ -95,6 +121,13 @@ impl Frontends {
     /// Whether [`Frontend::is_event_topic`] holds for any front end.
     pub(crate) fn is_event_topic(&self, name: &str) -> bool {
         self.iter().any(|frontend| frontend.is_event_topic(name))
+    }
+
+    /// The [`Frontend::unread_records`] of the front end that has stored readers in `topic`.
+    pub(crate) fn unread_records(&self, topic: TopicId) -> UnreadRecords {
+        let mut all = self.iter().map(|frontend| frontend.unread_records(topic));
+        all.find(|unread| *unread != UnreadRecords::default())
+            .unwrap_or_default()
     }
 
     /// The lowest [`Frontend::retention_limit`] of all front ends.

@@ -1,62 +1,117 @@
 //! The positions of the readers that default limits yield to. Retention and compaction both ask here.
 //!
 //! The metadata has the position of each push link, so every replica knows it, also after a failover.
+//! The readers of a front end mostly wait for a few records of a large log. So the front end copies
+//! those, and tells the leader how far it has come.
 
 use highwater_metadata::TopicSettings;
-use highwater_types::{LinkDefinition, LinkProgress, Offset, TopicIdPartition, plant};
+use highwater_types::{LeaderEpoch, LinkDefinition, LinkProgress, Offset, TopicIdPartition, plant};
 
 use crate::base::context::BrokerContext;
 
-/// The offsets from which each limit of a partition deletes nothing. `Offset::MAX` keeps nothing.
+/// What the readers of a partition keep from each of its limits. `Offset::MAX` keeps nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Awaited {
-    /// For the retention budget, unless the operator has set its size.
-    pub(crate) despite_budget: Offset,
-    /// For `retention.ms`, unless the operator has set it.
-    pub(crate) despite_age: Offset,
+    /// Whether the retention budget is a default limit that loses records.
+    pub(crate) is_budget_default: bool,
+    /// Whether `retention.ms` is a default limit.
+    pub(crate) is_age_default: bool,
+    /// Default limits keep the records from this offset on for a push link.
+    pub(crate) first_unsent: Offset,
+    /// They keep those from this offset on until a front end has copied the unread ones.
+    pub(crate) first_uncopied: Offset,
+    /// A set `retention.ms` or `retention.bytes` keeps the records from this offset on until a front
+    /// end has counted the unread ones.
+    pub(crate) first_uncounted: Offset,
 }
 
 impl Default for Awaited {
     fn default() -> Self {
         Self {
-            despite_budget: Offset::MAX,
-            despite_age: Offset::MAX,
+            is_budget_default: false,
+            is_age_default: false,
+            first_unsent: Offset::MAX,
+            first_uncopied: Offset::MAX,
+            first_uncounted: Offset::MAX,
         }
     }
 }
 
 impl Awaited {
-    /// For the partition `key`, of a topic with `settings`.
-    pub(crate) fn of(ctx: &BrokerContext, key: TopicIdPartition, settings: &TopicSettings) -> Self {
-        let first = first_unsent(ctx, key);
-        if first == Offset::MAX {
-            return Self::default();
+    /// For the replica of `key` in the leader epoch `epoch`, of a topic with `settings`.
+    pub(crate) fn of(
+        ctx: &BrokerContext,
+        key: TopicIdPartition,
+        epoch: LeaderEpoch,
+        settings: &TopicSettings,
+    ) -> Self {
+        let mut awaited = Self {
+            // On a tiered topic the budget limits only the local bytes, and the readers use the tier.
+            is_budget_default: settings.is_in_budget
+                && ctx.tier_settings(key).is_none()
+                && !is_budget_set(ctx),
+            is_age_default: settings.has_default_retention_ms,
+            first_unsent: first_unsent(ctx, key),
+            ..Self::default()
+        };
+        let unread = ctx.frontends.unread_records(key.topic);
+        let cleared = ctx
+            .pending_deletions
+            .cleared(key, epoch, ctx.runtime.mono());
+        if unread.are_copied {
+            awaited.first_uncopied = cleared.for_default_limits;
         }
-        let unless_set = |is_default: bool| if is_default { first } else { Offset::MAX };
-        // On a tiered topic the budget limits only the local bytes, and a link reads the tier.
-        let loses_records = settings.is_in_budget && ctx.tier_settings(key).is_none();
-        let is_budget_default = ctx.settings().retention_budget_bytes.is_none();
-        Self {
-            despite_budget: unless_set(loses_records && is_budget_default),
-            despite_age: unless_set(settings.has_default_retention_ms),
+        if unread.are_counted && !ctx.disk_space.is_short() {
+            awaited.first_uncounted = cleared.for_set_limits;
+        }
+        awaited
+    }
+
+    /// The offset from which the default limits delete nothing now.
+    pub(crate) fn despite_defaults(&self) -> Offset {
+        self.first_unsent.min(self.first_uncopied)
+    }
+
+    /// The same for the retention budget. It has its own wait for the count, which is shorter.
+    pub(crate) fn despite_budget(&self) -> Offset {
+        if self.is_budget_default {
+            self.despite_defaults()
+        } else {
+            Offset::MAX
+        }
+    }
+
+    /// The same for `retention.ms`.
+    pub(crate) fn despite_age(&self) -> Offset {
+        if self.is_age_default {
+            self.despite_defaults()
+        } else {
+            self.first_uncounted
         }
     }
 }
 
-/// The offset from which the local log of `key` grows without a limit in bytes while its links are down.
+/// Whether the operator has told the retention budget to delete.
+pub(crate) fn is_budget_set(ctx: &BrokerContext) -> bool {
+    let budget = ctx.settings().retention_budget_bytes;
+    budget.is_some_and(|bytes| bytes < u64::MAX)
+}
+
+/// The offset from which the local log of `key` grows without a limit in bytes while its links and
+/// bridges are down. `for_bridge` is the offset from which it is kept for a bridge.
 pub(crate) fn unlimited_from(
     ctx: &BrokerContext,
     key: TopicIdPartition,
     settings: &TopicSettings,
+    for_bridge: Option<Offset>,
 ) -> Offset {
-    let set_budget = ctx.settings().retention_budget_bytes;
     let is_limited = settings.retention_bytes.is_some()
-        || settings.is_in_budget && set_budget.is_some_and(|bytes| bytes < u64::MAX)
+        || settings.is_in_budget && is_budget_set(ctx)
         || ctx.tier_settings(key).is_some();
     if is_limited {
         Offset::MAX
     } else {
-        first_unsent(ctx, key)
+        first_unsent(ctx, key).min(for_bridge.unwrap_or(Offset::MAX))
     }
 }
 

@@ -27,6 +27,7 @@ use crate::base::counters::BrokerCounters;
 use crate::base::limits::disk_space::DiskSpace;
 use crate::base::limits::link_backlog::LinkBacklog;
 use crate::base::limits::ownerless_retained::OwnerlessRetained;
+use crate::base::limits::pending_deletions::PendingDeletions;
 use crate::base::limits::request_memory::RequestMemory;
 use crate::base::limits::response_memory::ResponseMemory;
 use crate::base::limits::retention_budget::RetentionBudget;
@@ -277,6 +278,11 @@ impl Broker {
     /// The local records that wait for push links, as of the last round of retention.
     pub fn link_backlog(&self) -> LinkBacklog {
         self.ctx.link_backlog.get()
+    }
+
+    /// The deletions that wait for a front end. Wake the [`Broker::retention_budget`] after a change.
+    pub fn pending_deletions(&self) -> &PendingDeletions {
+        &self.ctx.pending_deletions
     }
 
     /// The state of the retention budget.

@@ -202,12 +202,21 @@ impl SessionCoordinator {
     /// The client sessions after `key`, in order. They may include changes that are not
     /// durable.
     pub fn sessions_after(&self, key: &str) -> impl Iterator<Item = SessionInfo> {
-        let after = self
-            .sessions
-            .by_key
-            .range::<str, _>((Bound::Excluded(key), Bound::Unbounded));
-        let clients = after.filter(|(id, _)| id.internal_name().is_none());
+        let clients = self
+            .after(key)
+            .filter(|(id, _)| id.internal_name().is_none());
         clients.map(|(id, session)| self.describe(id, session))
+    }
+
+    /// Like [`SessionCoordinator::sessions_after`], with the internal sessions too.
+    pub fn all_sessions_after(&self, key: &str) -> impl Iterator<Item = SessionInfo> {
+        self.after(key)
+            .map(|(id, session)| self.describe(id, session))
+    }
+
+    fn after(&self, key: &str) -> impl Iterator<Item = (&SessionKey, &Session)> {
+        let range = (Bound::Excluded(key), Bound::Unbounded);
+        self.sessions.by_key.range::<str, _>(range)
     }
 
     /// The names of the internal sessions that have had no

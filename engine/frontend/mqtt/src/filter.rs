@@ -23,6 +23,11 @@ pub(crate) fn topic_filter(filter: &str) -> &str {
     }
 }
 
+/// The hash by which `__mqtt_queued` lists the [`topic_filter`] `filter`. It is part of the stored format.
+pub(crate) fn filter_hash(filter: &str) -> u32 {
+    highwater_record::crc::crc32c(filter.as_bytes())
+}
+
 /// The group of the valid shared `filter`.
 pub(crate) fn group_name(filter: &str) -> &str {
     filter.split('/').nth(1).unwrap_or_default()

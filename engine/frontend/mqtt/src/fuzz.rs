@@ -9,6 +9,7 @@ use crate::mapping::Message;
 pub use crate::retained::fuzz::retained_record;
 pub use crate::shared_subscription::fuzz::shared_group;
 pub use crate::store::fuzz::{progress, subscriptions, will};
+pub use crate::unread::queue::fuzz::queued_record;
 
 /// Parses the prefixes `$share` and `$replay` of a valid topic filter.
 pub fn filter(text: &str) {

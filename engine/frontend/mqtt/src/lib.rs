@@ -11,15 +11,16 @@
 //!
 //! | layer | module | responsibility |
 //! |---|---|---|
-//! | 14 | `fuzz` | entry points of the fuzz targets; not in release builds |
-//! | 13 | `lifecycle` | listeners, background tasks, handlers of peer requests, shutdown |
-//! | 12 | `admin` | listings, metrics, and the requests of the console and the command line |
-//! | 11 | `bridge` | sessions that connect to other brokers |
-//! | 10 | `connection` | the shell around a session: socket, WebSocket, login |
-//! | 10 | `crash_recovery` | corrects stored offsets after a crash of a single node without fsync |
-//! | 9 | `recovery` | lowers stored offsets to the log end offsets of a recovered cluster |
-//! | 9 | `import` | the records for the messages and sessions of another broker |
-//! | 9 | `frontend` | creates the services of the broker and of each core |
+//! | 15 | `fuzz` | entry points of the fuzz targets; not in release builds |
+//! | 14 | `lifecycle` | listeners, background tasks, handlers of peer requests, shutdown |
+//! | 13 | `admin` | listings, metrics, and the requests of the console and the command line |
+//! | 12 | `bridge` | sessions that connect to other brokers |
+//! | 11 | `connection` | the shell around a session: socket, WebSocket, login |
+//! | 11 | `crash_recovery` | corrects stored offsets after a crash of a single node without fsync |
+//! | 10 | `recovery` | lowers stored offsets to the log end offsets of a recovered cluster |
+//! | 10 | `import` | the records for the messages and sessions of another broker |
+//! | 10 | `frontend` | creates the services of the broker and of each core |
+//! | 9 | `unread` | copies or counts the unread messages that retention deletes |
 //! | 8 | `shared_subscription` | dispatchers and members |
 //! | 7 | `store` | stored sessions, wills, takeover |
 //! | 6 | `retained` | the copy of retained messages, its index and its queries |
@@ -57,6 +58,7 @@ mod session;
 mod shared_subscription;
 mod sorted_map;
 mod store;
+mod unread;
 
 pub use admin::{
     Coverage, HistoryMessage, LatestMessage, MessageView, MessageViewer, MqttTotals, PublishTotals,

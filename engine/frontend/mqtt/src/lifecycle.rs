@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use highwater_broker::Frontend;
 use highwater_broker::access::Router;
+use highwater_broker::{Frontend, UnreadRecords};
 use highwater_metadata::settings;
-use highwater_metadata::state::{PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC};
+use highwater_metadata::state::{PRESENCE_TOPIC, QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC};
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::Handlers;
 use highwater_record::StagedBatch;
 use highwater_runtime::task::{LocalBoxFuture, timeout};
 use highwater_runtime::{Listener, interval, warn};
-use highwater_types::{Offset, TopicId, TopicIdPartition};
+use highwater_types::{ClusterLevel, Offset, TopicId, TopicIdPartition};
 
 use crate::context::availability::ISOLATION_GRACE;
 use crate::delivery::filtered;
@@ -23,8 +23,9 @@ use crate::frontend::drain::{self, Drain};
 use crate::frontend::{Hub, MqttFrontend, sys};
 use crate::mapping::{rules, topics, unmappable};
 use crate::shared_subscription::SharedSubscriptionDispatchers;
-use crate::store::unread::UnreadWatch;
 use crate::store::{WillRecovery, internal_topics, takeover};
+use crate::unread::queue::requests;
+use crate::unread::watch::UnreadWatch;
 use crate::{bridge, connection, crash_recovery, peer};
 
 /// How often the background tasks run, once MQTT is in use.
@@ -120,6 +121,8 @@ impl MqttFrontend {
             let task =
                 internal_topics::create_early(Arc::clone(&self.ctx), Arc::clone(&self.store));
             hub.runtime().spawn("mqtt internal topics", task);
+            let task = requests::run(Arc::clone(&self.ctx), Rc::clone(router));
+            hub.runtime().spawn("mqtt copy requests", task);
         }
     }
 
@@ -144,6 +147,7 @@ impl MqttFrontend {
             "mqtt retention limit",
             Arc::clone(&self).refresh_retention_limits(Rc::clone(&router)),
         );
+        self.counts_unread.store(true, Ordering::Relaxed);
         runtime.spawn(
             "mqtt unread messages",
             UnreadWatch::run(Arc::clone(&self.ctx), Rc::clone(&router)),
@@ -170,6 +174,12 @@ impl MqttFrontend {
             drop(metadata_changed.take());
             sys::update_load_averages(&self);
             self.retained.apply_leadership(&self.ctx, &router);
+            if let Some(leader) = self.queue.apply_leadership(&self.ctx) {
+                let (this, router) = (Arc::clone(&self), Rc::clone(&router));
+                runtime.spawn("mqtt queue", async move {
+                    Box::pin(leader.run(this.session_deletion(&router))).await;
+                });
+            }
             if self.ctx.availability.is_isolated(|| runtime.mono()) && !self.registry.is_empty() {
                 runtime.mark("mqtt.isolated");
                 if self.ctx.availability.try_log_isolation(runtime.mono()) {
@@ -257,6 +267,7 @@ impl Frontend for MqttFrontend {
         self.registry.close_all(ReasonCode::SERVER_SHUTTING_DOWN);
         self.store.coordinators.close();
         self.dispatchers.close();
+        requests::close(&self.ctx.broker);
         self.ctx.metadata_watch.wake_tasks();
     }
 
@@ -299,12 +310,49 @@ impl Frontend for MqttFrontend {
         handlers.add(&self, async |this, _, it: peer::WatchMembers| {
             Ok(this.dispatchers.handle_watch(it).await)
         });
+        handlers.add(&self, async |this, _, it: peer::ListReaders| {
+            this.store.handle_list_readers(&it).await
+        });
+        handlers.add(&self, async |this, _, peer::CopyUnread(sources)| {
+            this.queue.leader()?.handle_copy(&sources).await
+        });
+        handlers.add(&self, async |this, _, it: peer::ReadQueued| {
+            this.queue.leader()?.handle_read(&it).await
+        });
+        handlers.add(&self, async |this, _, it: peer::DeleteQueued| {
+            this.queue
+                .leader()?
+                .handle_delete(it.partition, it.end)
+                .await
+        });
+        handlers.add(&self, async |this, _, peer::HasQueuedTopic(partition)| {
+            requests::handle_has_topic(&this.ctx.broker, partition)
+        });
         self.add_browse_handlers(handlers);
         self.add_admin_handlers(handlers);
     }
 
+    fn unread_records(&self, topic: TopicId) -> UnreadRecords {
+        let (broker, state) = (&self.ctx.broker, self.ctx.broker.metadata().state());
+        let has_readers =
+            state.topic(SESSIONS_TOPIC).is_some() && state.topic_history(topic).is_some();
+        highwater_types::plant!("retention-ignores-sessions" => let has_readers = false);
+        UnreadRecords {
+            are_copied: has_readers && broker.level() >= ClusterLevel::KNOWN_READERS,
+            are_counted: has_readers && self.counts_unread.load(Ordering::Relaxed),
+        }
+    }
+
+    fn delete_copies(
+        self: Arc<Self>,
+        partition: TopicIdPartition,
+        end: Offset,
+    ) -> LocalBoxFuture<'static, bool> {
+        Box::pin(async move { requests::delete_copies(&self.ctx.broker, partition, end).await })
+    }
+
     fn compacted_topics(&self) -> &'static [&'static str] {
-        &[RETAINED_TOPIC, SESSIONS_TOPIC]
+        &[QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC]
     }
 
     fn is_event_topic(&self, name: &str) -> bool {

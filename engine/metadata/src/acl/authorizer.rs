@@ -22,7 +22,7 @@ use super::{Acl, Operation, PatternType, Permission, ResourceType, client_id};
 use crate::MetadataState;
 use crate::mapping::filter;
 use crate::settings::Interface;
-use crate::state::{RETAINED_TOPIC, SESSIONS_TOPIC};
+use crate::state::{QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC};
 
 /// Who a client is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,7 +169,7 @@ impl Authorizer {
         if !reaches_records || !decision.is_allowed() {
             return decision;
         }
-        let holds_any = [RETAINED_TOPIC, SESSIONS_TOPIC].contains(&name);
+        let holds_any = [QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC].contains(&name);
         if holds_any {
             // They hold copies of the messages of every mapped topic.
             for (topic, _) in self.state.mapped_topics() {

@@ -276,6 +276,7 @@ fn a_deny_crosses_protocols_and_an_allow_does_not() {
             delivery,
         ];
         assert_eq!(decisions.map(Decision::is_allowed), expected, "{acls:?}");
+        assert_eq!(fetch("__mqtt_queued").is_allowed(), expected[2], "{acls:?}");
     }
 }
 

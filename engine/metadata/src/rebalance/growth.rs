@@ -7,7 +7,9 @@ use highwater_types::{BrokerId, Knob, TopicIdPartition};
 
 use super::planner::{self, Broker, Partition};
 use crate::settings::{Layers, Source};
-use crate::state::{PRESENCE_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC};
+use crate::state::{
+    PRESENCE_TOPIC, QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
+};
 use crate::{BrokerSettings, MetadataState, PartitionState, Topic};
 
 /// The replication factor of topics for MQTT messages if `default.replication.factor` is not set,
@@ -87,8 +89,8 @@ impl MetadataState {
         match &*topic.name {
             TRANSACTIONS_TOPIC => settings.transactions.topic.replication,
             PRESENCE_TOPIC | SESSIONS_TOPIC => settings.mqtt_sessions_topic.replication,
-            // Retained messages outlive their source records, so they need as many replicas.
-            RETAINED_TOPIC => {
+            // These messages outlive their source records, so they need as many replicas.
+            QUEUED_TOPIC | RETAINED_TOPIC => {
                 let sources = self
                     .mapped_topics()
                     .into_iter()

@@ -261,7 +261,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("message.max.bytes", int(0), Some("1048588"), "Default of the topic setting `max.message.bytes`."),
     key("min.insync.replicas", int(1), Some("1"), "Default of the topic setting `min.insync.replicas`. Use the same value on all brokers: both the leader and the controller apply it."),
     key("mqtt.bridge.files.dir", Kind::Directory, None, "The directory with the passwords and certificates that `mqtt.bridges` may name. Keep nothing else there: anyone who may change `mqtt.bridges` can make the broker send these files to any address.").at_start(),
-    key("mqtt.bridges", Kind::Bridges, Some(""), "The bridges, which exchange messages with other MQTT brokers. Each bridge runs on one broker of the cluster. Use the same value on all brokers.").privileged(),
+    key("mqtt.bridges", Kind::Bridges, Some(""), "The bridges, which exchange messages with other MQTT brokers. Each bridge runs on one broker of the cluster. Use the same value on all brokers.").privileged().level_of(crate::bridges::level_of),
     key(
         "mqtt.client.id.header",
         bool(),
@@ -308,12 +308,13 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "The maximum length of the topic name that an MQTT client publishes to.",
     )
     .at_start(),
+    key("mqtt.max.unread.bytes", long(-1), None, "The maximum total size of the unread messages that stored sessions and shared subscriptions keep beyond the default retention limits. Above it, the session with the most such bytes ends. The default is an eighth of the data directory's volume, and less while that is nearly full. -1 is no limit.").level_of(|_| highwater_types::ClusterLevel::KNOWN_READERS),
     key("mqtt.num.partitions", int(1), Some("1"), "The number of partitions with which MQTT creates `mqtt.messages` and the topics of mapping rules."),
     key("mqtt.presence.enable", bool(), Some("false"), "Whether each MQTT connection of this broker gets a connect and a disconnect record in `__mqtt_presence`, which subscribers read as `$presence/CLIENT_ID`. Every CONNECT then waits for an fsync. Use the same value on all brokers."),
     key("mqtt.queue.qos0.messages", bool(), Some("false"), "Whether a client with a stored session also gets the QoS 0 messages that were published while it was offline. Shared subscriptions are excluded. Such messages must never be delivered twice, so the broker then waits for an fsync each time that it sends QoS 0 messages to a stored session. Use the same value on all brokers.").at_start(),
     key("mqtt.receive.maximum", Kind::Int { min: 1, max: 1_024 }, Some("1024"), "How many QoS 1 and 2 publishes an MQTT 5 client may send before it must wait for an acknowledgement.").at_start(),
     key("mqtt.replay.enable", bool(), Some("true"), "Whether MQTT clients may read past messages by subscribing to `$replay/FROM/FILTER`. If false, the console also hides the history of a topic name from every user to whom ACLs apply. Use the same value on all brokers.").at_start(),
-    key("mqtt.retention.bytes", long(-1), None, "The retention budget: the disk space that the topics with `retention.budget.enable` may take together on one broker. These include `mqtt.messages`. When they take more, the oldest segments of the largest partition are deleted, even if they are unread. The default is a quarter of the data directory's volume. -1 is no limit."),
+    key("mqtt.retention.bytes", long(-1), None, "The retention budget: the disk space that the topics with `retention.budget.enable` may take together on one broker. These include `mqtt.messages`. When they take more, the oldest segments of the largest partition are deleted. The default is a quarter of the data directory's volume, and keeps what stored sessions, bridges and push links wait for. A value that you set also deletes unread messages. -1 is no limit."),
     key("mqtt.sessions.topic.num.partitions", int(1), Some("4"), "The number of partitions with which `__mqtt_sessions` is created; later changes have no effect.").at_start(),
     key("mqtt.sessions.topic.replication.factor", int(1), Some("3"), "The replication factor of `__mqtt_sessions`. A smaller cluster starts with the brokers it has and adds replicas as brokers join."),
     key("mqtt.sessions.topic.segment.bytes", int(1 << 20), Some("4194304"), "The `segment.bytes` with which `__mqtt_sessions` is created.").at_start(),

@@ -229,6 +229,11 @@ impl Key {
         self
     }
 
+    pub(super) const fn level_of(mut self, level_of: fn(&str) -> ClusterLevel) -> Self {
+        self.level_of = level_of;
+        self
+    }
+
     pub(super) const fn privileged(mut self) -> Self {
         self.is_privileged = true;
         self

@@ -14,6 +14,8 @@ use super::value::SettingValue;
 
 /// The setting of the retention budget, whose default follows from the volume.
 pub const BUDGET_SETTING: &str = "mqtt.retention.bytes";
+/// The limit on the unread messages that outlive retention, whose default follows from the volume too.
+pub const UNREAD_SETTING: &str = "mqtt.max.unread.bytes";
 const POLICY: &str = "log.cleanup.policy";
 
 /// A limit below which data is kept: its keys in order of precedence, each with the factor of its
@@ -141,7 +143,7 @@ impl StaticSettings {
         let limits = LIMITS
             .iter()
             .flat_map(|limit| limit.iter().map(|(key, _)| *key));
-        let keys = limits.chain([POLICY, BUDGET_SETTING]);
+        let keys = limits.chain([POLICY, BUDGET_SETTING, UNREAD_SETTING]);
         keys.filter_map(|key| Some((key.to_owned(), self.value(key)?.to_owned())))
             .collect()
     }

@@ -62,7 +62,7 @@ pub use listener::{
 };
 pub use listener_keys::LISTENER_KEYS;
 pub use listener_settings::{ListenerError, ListenerSettings};
-pub use majority::{BUDGET_SETTING, MajorityDefaults};
+pub use majority::{BUDGET_SETTING, MajorityDefaults, UNREAD_SETTING};
 pub use memory_budget::Machine;
 pub use memory_keys::MemorySettings;
 pub use memory_keys::TESTING_STEPS_ARE_UPTIME;

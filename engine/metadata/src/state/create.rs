@@ -87,6 +87,10 @@ pub const RETAINED_TOPIC: &str = "__mqtt_retained";
 /// The topic that stores MQTT's sessions and wills. It is always internal and compacted.
 pub const SESSIONS_TOPIC: &str = "__mqtt_sessions";
 
+/// The topic that stores the unread MQTT messages that retention has deleted from their own topics. It
+/// is always internal and compacted.
+pub const QUEUED_TOPIC: &str = "__mqtt_queued";
+
 /// The internal topic with the connects and disconnects of MQTT clients.
 pub const PRESENCE_TOPIC: &str = "__mqtt_presence";
 
@@ -97,6 +101,7 @@ const INTERNAL_TOPICS: &[&str] = &[
     AUDIT_TOPIC,
     OFFSETS_TOPIC,
     TRANSACTIONS_TOPIC,
+    QUEUED_TOPIC,
     RETAINED_TOPIC,
     SESSIONS_TOPIC,
     PRESENCE_TOPIC,
@@ -283,7 +288,7 @@ impl MetadataState {
         let count = match new.partitions {
             -1 if new.name == OFFSETS_TOPIC => rules.offsets_topic_partitions,
             -1 if new.name == TRANSACTIONS_TOPIC => rules.transactions_topic_partitions,
-            -1 if [RETAINED_TOPIC, PRESENCE_TOPIC].contains(&&*new.name) => 1,
+            -1 if [QUEUED_TOPIC, RETAINED_TOPIC, PRESENCE_TOPIC].contains(&&*new.name) => 1,
             -1 => rules.partitions_default,
             count => u32::try_from(count).unwrap_or(0),
         };
@@ -330,9 +335,8 @@ impl MetadataState {
 /// and of MQTT must be at least as durable as every topic that it refers to.
 pub(super) fn default_durability_of(name: &str, default: Durability) -> Durability {
     match name {
-        AUDIT_TOPIC | TRANSACTIONS_TOPIC | RETAINED_TOPIC | SESSIONS_TOPIC | PRESENCE_TOPIC => {
-            Durability::Fsync
-        }
+        AUDIT_TOPIC | TRANSACTIONS_TOPIC | QUEUED_TOPIC | RETAINED_TOPIC | SESSIONS_TOPIC
+        | PRESENCE_TOPIC => Durability::Fsync,
         _ => default,
     }
 }

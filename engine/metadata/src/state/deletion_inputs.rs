@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_types::{BrokerId, ClockHistory, ClusterLevel, DeletionInputs, Uptime, UptimePeriod};
 
 use super::{MetadataRecord, MetadataState};
-use crate::settings::{BUDGET_SETTING, MajorityDefaults};
+use crate::settings::MajorityDefaults;
 
 /// The last report of each broker. It also counts while that broker is down.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -85,21 +85,14 @@ impl MetadataState {
         MajorityDefaults::of(&Vec::from_iter(inputs.map(|inputs| &inputs.settings)))
     }
 
-    /// The effective `mqtt.retention.bytes` of any `broker`, if it is set; `u64::MAX` for no limit.
+    /// The effective value of the size limit `key` on any `broker`, if it is set; `u64::MAX` for no limit.
     #[must_use]
-    pub fn budget_setting(&self, broker: BrokerId) -> Option<u64> {
+    pub fn size_setting(&self, broker: BrokerId, key: &str) -> Option<u64> {
         let levels = [self.broker_configs(broker), self.cluster_configs()];
         let dynamic = levels
             .into_iter()
-            .find_map(|configs| Some(configs.get(BUDGET_SETTING)?.shown()));
-        let reported = || {
-            Some(
-                self.deletion_inputs(broker)?
-                    .settings
-                    .get(BUDGET_SETTING)?
-                    .as_str(),
-            )
-        };
+            .find_map(|configs| Some(configs.get(key)?.shown()));
+        let reported = || Some(self.deletion_inputs(broker)?.settings.get(key)?.as_str());
         Some(dynamic.or_else(reported)?.parse().unwrap_or(u64::MAX))
     }
 }

@@ -32,7 +32,7 @@ impl MetadataState {
     /// The bytes of each user on `broker`. Visits all entries.
     #[must_use]
     pub fn memory_usage(&self, broker: BrokerId) -> FairUsage {
-        let (cluster, anonymous) = (cluster(), Principal::anonymous());
+        let (cluster, anonymous) = (Principal::cluster(), Principal::anonymous());
         let mut bytes = BTreeMap::<&Principal, usize>::new();
         for topic in self.topics() {
             let creator = |first: u32| match topic.creators.range(..=first).next_back() {
@@ -105,9 +105,9 @@ impl MetadataState {
             MetadataRecord::AclChanged {
                 acl,
                 is_present: true,
-            } => (cluster(), acl_bytes(acl), Growth::Existing),
+            } => (Principal::cluster(), acl_bytes(acl), Growth::Existing),
             MetadataRecord::QuotasChanged { entity, values } if *values != Default::default() => {
-                (cluster(), quota_bytes(entity), Growth::Existing)
+                (Principal::cluster(), quota_bytes(entity), Growth::Existing)
             }
             MetadataRecord::CredentialChanged { change } if change.credential.is_some() => {
                 let old = self
@@ -115,7 +115,7 @@ impl MetadataState {
                     .as_ref()
                     .and_then(|users| users.credential(&change.user, change.hash));
                 let bytes = usize::from(old.is_none()) * credential_bytes(&change.user);
-                (cluster(), bytes, Growth::Existing)
+                (Principal::cluster(), bytes, Growth::Existing)
             }
             _ => return None,
         };
@@ -125,11 +125,6 @@ impl MetadataState {
             growth,
         })
     }
-}
-
-/// The owner of internal topics, users, ACLs and quotas.
-fn cluster() -> Principal {
-    Principal::user("(cluster)")
 }
 
 fn topic_bytes(topic: &Topic) -> usize {

@@ -62,7 +62,7 @@ pub(crate) use capacity::{Capacity, HostLimits};
 pub use configs::{ConfigOp, ConfigOpKind};
 pub use create::{
     AUDIT_TOPIC, Assignment, Limits, NewTopic, OFFSETS_TOPIC, PRESENCE_TOPIC, PlacementRules,
-    RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
+    QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
 };
 pub use elect_leaders::{ElectError, Election, ElectionRequest};
 pub use election_context::{BrokerStatus, ElectionConfig, ElectionContext, StatusOf};

@@ -1,4 +1,4 @@
-//! Says for how long a volume still has room for the records that wait for push links.
+//! Says for how long a volume still has room for the records that wait for push links and bridges.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::facts::DETAILS_MAX;
 use super::{Report, Status};
 use crate::peer::BacklogHealth;
 
-/// `None` if the push links keep up with the replicas of `broker`.
+/// `None` if the push links and bridges keep up with the replicas of `broker`.
 pub(super) fn local_health(broker: &Broker) -> Option<BacklogHealth> {
     let (backlog, catalog) = (broker.link_backlog(), broker.catalog());
     let holds_writers_back = !backlog.held_back.is_empty();
@@ -31,11 +31,11 @@ pub(super) fn local_health(broker: &Broker) -> Option<BacklogHealth> {
 
 pub(super) fn assess(id: BrokerId, backlog: &BacklogHealth, report: &mut Report) {
     let waiting = format!(
-        "Broker {id} keeps {} MiB of records that wait for push links.",
+        "Broker {id} keeps {} MiB of records that wait for push links or bridges.",
         backlog.bytes.div_ceil(1 << 20)
     );
-    let remedy = "`highwater link status` shows the cause. To delete the oldest records instead, give \
-                  the link --drop-oldest.";
+    let remedy = "`highwater link status` or `highwater bridge list` shows the cause. To delete the \
+                  oldest records instead, give the link --drop-oldest, or the bridge drop.oldest=true.";
     let reason = match backlog.seconds_left {
         _ if backlog.holds_writers_back => {
             let state = "Its volume is nearly full, so writers to their topics wait.";

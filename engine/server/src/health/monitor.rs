@@ -207,7 +207,8 @@ impl Monitor {
             .collect();
         self.responses.lock().retain(|id, _| others.contains(id));
         let has_backlogs = self.broker.level() >= ClusterLevel::KNOWN_READERS
-            && metadata.state().links().iter().next().is_some();
+            && (metadata.state().links().iter().next().is_some()
+                || !self.broker.settings().mqtt_bridges.is_empty());
         let linking = if has_backlogs { &others[..] } else { &[] };
         let (received, backlogs) = join(
             self.call_each(&others, DescribeBrokerHealth {}),
@@ -387,7 +388,7 @@ impl Monitor {
             is_disk_full: self.broker.disk_is_full(),
             offline_replicas: self.offline_replicas.load(Ordering::Relaxed),
             corrupt_replicas: self.broker.corrupt_replica_count() as u64,
-            sessions_at_risk: self.mqtt.stats().sessions_at_risk.load(Ordering::Relaxed),
+            sessions_at_risk: self.mqtt.stats().at_risk_count(),
             mqtt_topic_error: mqtt_topic_error(&self.broker),
             failing_bridges: failing.collect(),
             default_replication_factor: settings.default_replication_factor,

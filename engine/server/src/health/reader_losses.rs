@@ -54,7 +54,7 @@ impl LossFacts {
         add(report, "mqtt_unread_deleted", message, deleted);
         let message = format!(
             "The broker has ended {} stored MQTT session{} whose unread messages exceeded \
-             mqtt.max.queued.bytes.{suffix}",
+             mqtt.max.unread.bytes.{suffix}",
             ended.count,
             plural(ended.count)
         );

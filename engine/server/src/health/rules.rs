@@ -282,8 +282,9 @@ fn assess_broker(id: BrokerId, health: &BrokerHealth, report: &mut Report) {
     if health.sessions_at_risk > 0 {
         let subject = counted(health.sessions_at_risk, "stored MQTT session");
         let message = format!(
-            "{subject} about to lose unread messages to the retention budget of broker {id}. Raise \
-             mqtt.retention.bytes, or delete unused sessions (`highwater session list`)."
+            "{subject} about to lose unread messages on broker {id}. Raise mqtt.retention.bytes \
+             if you have set it, and otherwise mqtt.max.unread.bytes, or delete unused sessions \
+             (`highwater session list`)."
         );
         degraded("mqtt_backlog_at_risk", message);
     }

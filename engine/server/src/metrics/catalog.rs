@@ -131,9 +131,11 @@ metrics! {
     MqttInFlight: Gauge "mqtt_inflight_messages" []
         "Messages with QoS 1 or 2 that connected subscribers have not acknowledged yet.";
     MqttSessionsAtRisk: Gauge "mqtt_sessions_at_risk" []
-        "Stored sessions with unread messages that the retention budget deletes next, in the partitions that this broker leads.";
+        "Stored sessions that are about to lose unread messages to `mqtt.max.unread.bytes`, or to a retention budget that you have set.";
+    MqttUnreadKept: Gauge "mqtt_unread_kept_bytes" []
+        "Size of the unread messages that are kept beyond retention. 0 on all brokers but the leader of `__mqtt_queued`.";
     MqttUnreadDeleted: Counter "mqtt_unread_deleted_messages_total" []
-        "Messages with QoS 1 or 2 that the retention budget deleted before a stored session read them, counted per session.";
+        "Messages with QoS 1 or 2 that retention deleted before a stored session, a shared subscription or a bridge read them, counted per reader.";
     MqttRetained: Gauge "mqtt_retained_messages" []
         "Retained messages of the cluster. 0 on all brokers but the leader of `__mqtt_retained`.";
     MqttPresenceRecords: Counter "mqtt_presence_records_total" []

@@ -104,7 +104,8 @@ pub(super) fn add_mqtt(
     ] {
         scrape.count(M::MqttDropped, &[&reason], load(counter));
     }
-    scrape.count(M::MqttSessionsAtRisk, &[], load(&stats.sessions_at_risk));
+    scrape.count(M::MqttSessionsAtRisk, &[], stats.at_risk_count());
+    scrape.count(M::MqttUnreadKept, &[], load(&stats.unread_kept_bytes));
     scrape.count(M::MqttUnreadDeleted, &[], load(&stats.unread_deleted));
     scrape.count(M::MqttDroppedHeaders, &[], load(&stats.dropped_headers));
     scrape.count(M::MqttReplays, &[], load(&stats.replays));

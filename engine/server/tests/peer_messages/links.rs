@@ -92,6 +92,23 @@ pub(super) fn all() -> Vec<Vec<Sample>> {
     ]
 }
 
+/// A link that drops its oldest records has a tag of its own.
+pub(super) fn dropping() -> Vec<Sample> {
+    let direction = LinkDirection::Push {
+        prefix: "p".into(),
+        codec: 3,
+        drops_oldest: true,
+    };
+    let add = AddLink {
+        definition: LinkDefinition {
+            direction,
+            ..push()
+        },
+        replaces: true,
+    };
+    exchange(add, [])
+}
+
 fn push() -> LinkDefinition {
     LinkDefinition {
         direction: LinkDirection::Push {

@@ -131,6 +131,41 @@ pub(super) fn filtered_read() -> Vec<Vec<Sample>> {
     vec![exchange(read, [Some(records)])]
 }
 
+pub(super) fn queued() -> Vec<Vec<Sample>> {
+    let (partition, start, end) = (PARTITION, Offset(1), Offset(9));
+    let source = SourceRange {
+        partition,
+        start,
+        end,
+    };
+    let list = ListReaders {
+        partition: 3,
+        after: "b".into(),
+        must_be_current: true,
+    };
+    let progress = CopyProgress {
+        partition,
+        end,
+        awaits_bridge: true,
+    };
+    let filters = Some(vec![5]);
+    let records = QueuedRecords {
+        records: FilteredRecords {
+            frames: "f".into(),
+            crc: 3,
+            end: Offset(4),
+        },
+        copied: (Offset(2), end),
+    };
+    vec![
+        exchange(list, [Vec::new()]),
+        exchange(CopyUnread(vec![source]), [vec![progress]]),
+        exchange(ReadQueued { source, filters }, [records]),
+        exchange(DeleteQueued { partition, end }, [()]),
+        exchange(HasQueuedTopic(partition), [true]),
+    ]
+}
+
 pub(super) fn others() -> Vec<Vec<Sample>> {
     let (partition, before) = (PARTITION, Offset(9));
     let retained = RetainedPage {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use highwater_metadata::state::{
-    OFFSETS_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
+    OFFSETS_TOPIC, QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC, TRANSACTIONS_TOPIC,
 };
 use highwater_tools::recover::{Plan, Source, export, recover};
 use highwater_types::{BrokerId, TopicIdPartition};
@@ -148,6 +148,7 @@ fn partitions_at_risk(plan: &Plan) -> Vec<Vec<String>> {
             OFFSETS_TOPIC => "groups and offset commits",
             TRANSACTIONS_TOPIC => "transaction outcomes",
             SESSIONS_TOPIC => "MQTT sessions",
+            QUEUED_TOPIC => "unread MQTT messages",
             RETAINED_TOPIC => "retained messages",
             _ => "records",
         };

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use highwater_metadata::bridges::{BridgeDefinition, BridgeTopic, parse};
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule};
-use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_KEY, StoreKeys, TIER_STORE_KEYS};
+use highwater_metadata::settings::{
+    BACKUP_STORE_KEYS, ENCRYPTION_KEY, StoreKeys, TIER_STORE_KEYS, UNREAD_SETTING,
+};
+use highwater_metadata::state::QUEUED_TOPIC;
 
 use super::broker_levels::BrokerLevels;
 use super::{Change, CheckError, backlog, count, limit, retention};
@@ -15,7 +18,7 @@ const BACKUP_COUNT: &str = "backup.retention.count";
 const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 
 /// The broker keys that can lose data, besides the defaults of [`retention::KEYS`].
-pub(super) const KEYS: [&str; 9] = [
+pub(super) const KEYS: [&str; 10] = [
     BACKUP_COUNT,
     OFFSETS_RETENTION,
     ENCRYPTION_KEY,
@@ -25,6 +28,7 @@ pub(super) const KEYS: [&str; 9] = [
     TIER_STORE_KEYS.endpoint(),
     bridges::SETTING,
     retention::BUDGET,
+    UNREAD_SETTING,
 ];
 
 pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<String>, CheckError> {
@@ -43,6 +47,13 @@ pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<Stri
                 client,
                 old,
                 new.iter().find(|it| it.name == old.name),
+            ));
+        }
+        let queued = [before, after].map(|levels| levels.value(UNREAD_SETTING));
+        if retention::lowered_budget(&queued[0], &queued[1]).is_some() && may_have_queued(client) {
+            losses.insert(format!(
+                "If stored sessions keep more unread messages than {UNREAD_SETTING} allows, the largest \
+                 ones end."
             ));
         }
         if let Some(minutes) = lowered(OFFSETS_RETENTION) {
@@ -89,6 +100,12 @@ pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<Stri
         losses.extend(expired.map(|it| format!("The scheduled backup {} is deleted.", it.id)));
     }
     Ok(Vec::from_iter(losses))
+}
+
+/// Whether retention may have moved unread messages to their internal topic.
+fn may_have_queued(client: &mut Client) -> bool {
+    let topic = client.topic(QUEUED_TOPIC, false);
+    topic.is_ok() || topic.is_err_and(|error| error.is_denied())
 }
 
 fn of_offsets(client: &mut Client, minutes: u64) -> Result<Vec<String>, ClientError> {
@@ -150,6 +167,8 @@ fn of_bridge(
 fn dropped_part(old: &BridgeDefinition, new: &BridgeDefinition) -> Option<&'static str> {
     if new.clean_session.local && !old.clean_session.local {
         Some("wait when it connects")
+    } else if new.drops_oldest && !old.drops_oldest {
+        Some("exceed the default retention limits")
     } else if new.packet_bytes_max < old.packet_bytes_max {
         Some("exceed max.packet.bytes")
     } else if has_qos0_now(old, new) {

@@ -209,7 +209,7 @@ pub(super) fn of_defaults(
 
 /// A lower bound of the budget `new`, if that may be below `old`. An empty value is the default,
 /// which depends on the size of each broker's volume.
-fn lowered_budget(old: &str, new: &str) -> Option<u64> {
+pub(super) fn lowered_budget(old: &str, new: &str) -> Option<u64> {
     let bytes = if new.is_empty() { 0 } else { limit(new) };
     (old != new && bytes < limit(old)).then_some(bytes)
 }

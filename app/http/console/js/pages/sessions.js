@@ -180,6 +180,11 @@ function loadedSession(session) {
       { label: "Subscriptions", value: count(session.subscriptions?.length) },
       { label: "In flight", value: count(session.in_flight), note: "Sent and not acknowledged" },
       { label: "Backlog", value: backlog(session), note: "Not sent yet" },
+      {
+        label: "Deleted offsets",
+        value: count(session.deleted_offsets),
+        note: "Deleted before it read them",
+      },
     ]),
     h(
       "div.columns.top",

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use highwater_metadata::state::{OFFSETS_TOPIC, QUEUED_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_metadata::{MetadataState, Topic};
 use highwater_protocol_peer::{BackupProgress, CopyPartition, CopyStep, Cut, PeerRejection};
 use highwater_remote::BackupContents;
@@ -66,6 +66,16 @@ pub(super) struct Attempt<'a> {
     pub(super) running: &'a RunningBackup,
 }
 
+/// The groups of topics, in the order in which they are copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// Their records refer to offsets in the others.
+    Positions,
+    Records,
+    /// Retention moves unread messages there, also during the backup.
+    Queued,
+}
+
 impl<'a> Attempt<'a> {
     pub(super) fn new(backups: &'a Backups, running: &'a RunningBackup) -> Self {
         Self {
@@ -105,8 +115,12 @@ impl<'a> Attempt<'a> {
         let ctx = self.ctx;
         let mut copies = Copies::new();
         self.backups.progress.lock().partitions_done = 0;
-        for has_positions in [true, false] {
-            plant!("backup-cuts-data-first" => let has_positions = !has_positions);
+        let phases = [Phase::Positions, Phase::Records, Phase::Queued];
+        plant!("backup-cuts-data-first" => let phases = [Phase::Records, Phase::Positions, Phase::Queued]);
+        for phase in phases {
+            if phase == Phase::Queued && ctx.metadata.state().topic(QUEUED_TOPIC).is_none() {
+                break;
+            }
             ctx.runtime.mark("backup.phase");
             // Stale metadata could name a leader that lacks records from before this phase.
             self.confirm_controller().await?;
@@ -121,11 +135,15 @@ impl<'a> Attempt<'a> {
                 .iter()
                 .map(|topic| topic.partitions.len() as u64)
                 .sum();
-            // The records of these topics refer to offsets in the others.
             let positions = Vec::from_iter(ctx.frontends.compacted_topics().chain([OFFSETS_TOPIC]));
+            let phase_of = |name: &str| match name {
+                QUEUED_TOPIC => Phase::Queued,
+                _ if positions.contains(&name) => Phase::Positions,
+                _ => Phase::Records,
+            };
             let topics = topics
                 .into_iter()
-                .filter(|topic| positions.contains(&&*topic.name) == has_positions);
+                .filter(|topic| phase_of(&topic.name) == phase);
             let mut jobs = Vec::from_iter(topics.flat_map(|topic| keys_of(topic)).map(
                 |partition| Job {
                     partition,

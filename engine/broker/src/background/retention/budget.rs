@@ -22,7 +22,7 @@ use super::plan::usage::LogUsage;
 use super::reporter::{BudgetReporter, REPORT_LIFETIME};
 use crate::base::catalog::Catalog;
 use crate::base::context::BrokerContext;
-use crate::base::known_readers::Awaited;
+use crate::base::known_readers::{Awaited, is_budget_set};
 use crate::base::limits::retention_budget::{BudgetState, RetentionBudget, volume_bytes};
 use crate::replicas::jobs::cleaner::cleaning_hold;
 use crate::replicas::key_index::KeyIndex;
@@ -51,6 +51,14 @@ pub(super) fn applies_to(settings: &TopicSettings) -> bool {
         || settings
             .tiering
             .is_some_and(|tiering| tiering.uploads && tiering.local_retention_bytes.is_none())
+}
+
+/// The time between two rounds that watch `room_bytes` of space fill.
+pub(super) fn round_interval(room_bytes: u64) -> Duration {
+    let fill_ns =
+        u128::from(room_bytes) * Duration::from_secs(1).as_nanos() / u128::from(WRITE_RATE_MAX);
+    let fill_time = Duration::from_nanos(fill_ns.try_into().unwrap_or(u64::MAX));
+    (fill_time / ROUNDS_PER_BUDGET).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
 /// Keeps the local replicas within the budget.
@@ -101,10 +109,7 @@ impl BudgetEnforcer {
         } else {
             PAUSE_MAX
         };
-        let budget_bytes = u128::from(budgets.min().unwrap_or(0));
-        let fill_ns = budget_bytes * Duration::from_secs(1).as_nanos() / u128::from(WRITE_RATE_MAX);
-        let fill_time = Duration::from_nanos(fill_ns.try_into().unwrap_or(u64::MAX));
-        (fill_time / ROUNDS_PER_BUDGET).clamp(PAUSE_MIN, longest)..longest
+        round_interval(budgets.min().unwrap_or(0)).min(longest)..longest
     }
 
     pub(super) fn round(&mut self) -> OverBudget {
@@ -227,7 +232,7 @@ impl BudgetEnforcer {
             if ctx.frontends.retention_limit(key) < limits.warn_before {
                 ctx.budget.limit_awaited.notify(key);
             }
-            if ctx.tier_settings(key).is_none() {
+            if self.loses_unread(key) {
                 warn_before.insert(key, limits.warn_before);
             }
             if plan.delete_before > Offset::ZERO {
@@ -262,12 +267,15 @@ impl BudgetEnforcer {
         let (epoch, mut usage) = measure(partition, self.counted_plain(partition));
         usage.index_bytes = self.index_bytes(partition, &usage);
         let (ctx, key) = (&self.ctx, partition.key());
-        let awaited = (ctx.catalog().with_id(key.topic)).map_or_else(Awaited::default, |topic| {
-            Awaited::of(ctx, key, &topic.settings)
-        });
+        let awaited = self.awaited(partition);
         Replica {
             key,
-            awaited_from: awaited.despite_budget,
+            // A copy takes only a moment, so the plan does not wait for it.
+            awaited_from: if awaited.is_budget_default {
+                awaited.first_unsent
+            } else {
+                Offset::MAX
+            },
             holds_writers_back: ctx.link_backlog.holds_back(key),
             epoch,
             usage,
@@ -292,12 +300,28 @@ impl BudgetEnforcer {
         }
     }
 
+    fn awaited(&self, partition: &Partition) -> Awaited {
+        let (catalog, key) = (self.ctx.catalog(), partition.key());
+        catalog
+            .with_id(key.topic)
+            .map_or_else(Awaited::default, |topic| {
+                Awaited::of(&self.ctx, key, partition.epoch(), &topic.settings)
+            })
+    }
+
+    /// Whether the budget can delete unread messages of `key`. On a tiered topic it limits only the local
+    /// bytes, and by default the front end copies them.
+    fn loses_unread(&self, key: TopicIdPartition) -> bool {
+        let ctx = &self.ctx;
+        ctx.tier_settings(key).is_none()
+            && (is_budget_set(ctx) || !ctx.frontends.unread_records(key.topic).are_copied)
+    }
+
     fn leader(&self, partition: &Partition) -> Option<Leader> {
         let isr: Vec<BrokerId> =
             partition.with_leader_state(|state| state.maximal_isr().collect())?;
         let key = partition.key();
-        // On a tiered topic the budget limits only the local bytes, so no message is lost.
-        let is_tiered = self.ctx.tier_settings(key).is_some();
+        let loses_unread = self.loses_unread(key);
         let state = self.ctx.budget.state.lock();
         let reports = state
             .reports
@@ -309,7 +333,7 @@ impl BudgetEnforcer {
         let inspected = state.inspected.get(&key).copied().unwrap_or_default();
         Some(Leader {
             reports: reports.collect(),
-            inspected: if is_tiered { Offset::MAX } else { inspected },
+            inspected: if loses_unread { inspected } else { Offset::MAX },
         })
     }
 
@@ -335,9 +359,7 @@ impl BudgetEnforcer {
             ctx.disk_space.is_short()
                 && measure(replica, CountedPlain::All).1.bytes() >= FORCED_CLEANING_BYTES_MIN.get()
         }) {
-            partition.roll_at_size(0);
-            partition.request_cleaning();
-            ctx.budget.cleaning_due.notify(partition.key());
+            ctx.budget.request_cleaning(partition);
         }
     }
 

@@ -5,7 +5,7 @@
 //!  the budget, after appends ------+--> plan --> leader: advance the log start offset
 //!  the tier, after uploads --------+        '--> uploader: expire chunks
 //!  what the front ends need -------+
-//!  what push links wait for -------+
+//!  what known readers wait for ----+
 //! ```
 
 mod age_limit;
@@ -16,6 +16,7 @@ mod link_backlog;
 pub(crate) mod plan;
 mod reporter;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ use self::budget::BudgetEnforcer;
 use self::downtime_log::DowntimeLog;
 use self::limit_totals::{LimitTotals, local_bytes_max};
 use self::link_backlog::BacklogEnforcer;
-use self::plan::{Cause, Input, TierInput, plan};
+use self::plan::{Cause, Input, Plan, TierInput, plan};
 use crate::base::context::BrokerContext;
 use crate::base::known_readers::Awaited;
 use crate::replicas::key_index::KeyIndex;
@@ -49,6 +50,8 @@ pub(crate) struct Retention {
     first_interval: Option<Duration>,
     budget_log: LogLimiter,
     downtime_log: DowntimeLog,
+    /// The partitions whose deletion waits for a front end. Each round checks all their limits.
+    postponed: BTreeSet<TopicIdPartition>,
 }
 
 /// A snapshot of `partition`, without the limits that need a lookup by time or the other partitions.
@@ -63,6 +66,8 @@ pub(crate) fn snapshot(
         (tiering.uploads || !tier.log.is_empty()).then(|| TierInput {
             start: tier.log.start,
             end: tier.log.end,
+            oldest: (tier.log.oldest)
+                .map(|oldest| (oldest, tier.log.size().saturating_sub(oldest.size))),
             local_bytes_max: tiering.local_retention_bytes,
             locally_expired_end: Offset::ZERO,
         })
@@ -74,22 +79,58 @@ pub(crate) fn snapshot(
         start,
         segments,
         bytes_max: settings.retention_bytes,
-        age_limit: settings.retention_ms.map(|retention_ms| AgeLimit {
-            retention_ms,
-            segment_ms: settings.segment_ms,
-            // In this order: the history has every step that the clock has taken.
-            now_ms: ctx.peer_clocks.deletion_time_ms(),
-            own_ms: ctx.runtime.wall_ms(),
-            current: ctx.peer_clocks.current_uptime(),
-            clocks: Arc::clone(ctx.metadata.state().clock_history()),
-            uptime: Arc::clone(ctx.metadata.state().uptime()),
-            source: timestamp_source(ctx, key, settings),
-        }),
+        age_limit: age_limit(ctx, key, settings),
         needed_from: ctx.frontends.retention_limit(key),
-        awaited: Awaited::of(ctx, key, settings),
+        awaited: Awaited::of(ctx, key, partition.epoch(), settings),
         tier,
         ..Input::default()
     }
+}
+
+/// If the operator has set `retention.ms` for `key`, returns whether a timestamp exceeds it.
+pub(crate) fn exceeds_set_age(
+    ctx: &BrokerContext,
+    key: TopicIdPartition,
+) -> Option<impl Fn(i64) -> bool + use<>> {
+    let (catalog, among_replicas) = (ctx.catalog(), settings_among_replicas(ctx, key));
+    let settings = among_replicas
+        .as_ref()
+        .unwrap_or(&catalog.with_id(key.topic)?.settings);
+    let limit = age_limit(ctx, key, settings).filter(|_| !settings.has_default_retention_ms)?;
+    Some(move |timestamp| limit.is_chunk_expired(timestamp))
+}
+
+/// Asks the front end for the count that `plan` waits for, if any.
+pub(crate) fn await_count(
+    ctx: &BrokerContext,
+    key: TopicIdPartition,
+    epoch: LeaderEpoch,
+    plan: &Plan,
+) {
+    if plan.count_before > Offset::ZERO {
+        let now = ctx.runtime.mono();
+        ctx.pending_deletions
+            .await_inspection(key, epoch, plan.count_before, now);
+        ctx.budget.inspection_due.notify(key);
+    }
+}
+
+fn age_limit(
+    ctx: &BrokerContext,
+    key: TopicIdPartition,
+    settings: &TopicSettings,
+) -> Option<AgeLimit> {
+    settings.retention_ms.map(|retention_ms| AgeLimit {
+        retention_ms,
+        segment_ms: settings.segment_ms,
+        // In this order: the history has every step that the clock has taken.
+        now_ms: ctx.peer_clocks.deletion_time_ms(),
+        own_ms: ctx.runtime.wall_ms(),
+        current: ctx.peer_clocks.current_uptime(),
+        clocks: Arc::clone(ctx.metadata.state().clock_history()),
+        uptime: Arc::clone(ctx.metadata.state().uptime()),
+        source: timestamp_source(ctx, key, settings),
+    })
 }
 
 /// Brokers stamp MQTT messages, dead letters and their own records.
@@ -141,6 +182,7 @@ impl Retention {
                 .map(Duration::from_millis),
             budget_log: LogLimiter::default(),
             downtime_log: DowntimeLog::default(),
+            postponed: BTreeSet::new(),
         }
     }
 
@@ -194,15 +236,25 @@ impl Retention {
         let checks_size = is_check || is_urgent;
         let over_budget = self.budget.round();
         let catalog = self.ctx.catalog();
+        self.ctx.pending_deletions.retain(|key, epoch| {
+            let replica = catalog.with_key(key);
+            replica.is_some_and(|replica| replica.is_leader() && replica.epoch() == epoch)
+        });
+        let postponed = std::mem::take(&mut self.postponed);
+        let postponed_topics = BTreeSet::from_iter(postponed.iter().map(|key| key.topic));
         let topics = catalog.topics().filter(|topic| {
-            checks_size || topic.settings.is_in_budget || topic.settings.tiering.is_some()
+            checks_size
+                || topic.settings.is_in_budget
+                || topic.settings.tiering.is_some()
+                || postponed_topics.contains(&topic.id)
         });
         for topic in topics {
             let settings = &topic.settings;
             for partition in topic.online_partitions() {
                 let over_budget = over_budget.get(&partition.key());
+                let checks_all = is_check || postponed.contains(&partition.key());
                 if partition.is_leader()
-                    && (is_check
+                    && (checks_all
                         || is_urgent && settings.retention_bytes.is_some()
                         || over_budget.is_some()
                         || settings.tiering.is_some())
@@ -215,15 +267,19 @@ impl Retention {
                         over_budget_end,
                         ..snapshot(&self.ctx, partition, settings)
                     };
-                    input.bytes_max = input.bytes_max.filter(|_| checks_size);
-                    if let Some(limit) = input.age_limit.as_ref().filter(|_| is_check) {
+                    input.bytes_max = input.bytes_max.filter(|_| checks_all || is_urgent);
+                    if let Some(limit) = input.age_limit.as_ref().filter(|_| checks_all) {
                         let is_expired = limit.for_segments(&input.segments);
                         input.expired_end = partition
                             .with_log(|log| log.local().end_of_expired_segments(is_expired));
-                        (self.downtime_log).report(&self.ctx, partition, limit, &input);
+                        if is_check {
+                            (self.downtime_log).report(&self.ctx, partition, limit, &input);
+                        }
                     }
                     self.age_tiered(partition, settings, &mut input);
-                    self.delete(partition, epoch, &input);
+                    let plan = plan(&input);
+                    self.ask_frontends(partition.key(), epoch, &input, &plan);
+                    self.delete(partition, epoch, &plan);
                 }
                 if is_urgent || over_budget.is_some() || settings.tiering.is_some() {
                     partition.free_deleted_segments();
@@ -271,12 +327,32 @@ impl Retention {
         }
     }
 
-    fn delete(&self, partition: &Arc<Partition>, epoch: LeaderEpoch, input: &Input) {
-        let runtime = &self.ctx.runtime;
-        let plan = plan(input);
+    /// Tells the front ends what `plan` waits for.
+    fn ask_frontends(
+        &mut self,
+        key: TopicIdPartition,
+        epoch: LeaderEpoch,
+        input: &Input,
+        plan: &Plan,
+    ) {
+        let ctx = &self.ctx;
         if plan.awaits_frontend {
-            self.ctx.budget.limit_awaited.notify(partition.key());
+            ctx.budget.limit_awaited.notify(key);
         }
+        let start = input
+            .tier
+            .as_ref()
+            .map_or(input.start, |tier| tier.start.min(input.start));
+        ctx.pending_deletions
+            .await_copy(key, epoch, start..plan.copy_before);
+        await_count(ctx, key, epoch, plan);
+        if plan.copy_before.max(plan.count_before) > Offset::ZERO {
+            self.postponed.insert(key);
+        }
+    }
+
+    fn delete(&self, partition: &Arc<Partition>, epoch: LeaderEpoch, plan: &Plan) {
+        let runtime = &self.ctx.runtime;
         let Some((end, cause)) = plan.delete_before else {
             return;
         };

@@ -38,6 +38,8 @@ pub(crate) struct Input {
 pub(crate) struct TierInput {
     pub(crate) start: Offset,
     pub(crate) end: Offset,
+    /// The first chunk, and the size of the later ones.
+    pub(crate) oldest: Option<(Extent, u64)>,
     /// `local.retention.bytes`.
     pub(crate) local_bytes_max: Option<u64>,
     /// The end of the segments that exceed `local.retention.ms`.
@@ -59,18 +61,24 @@ pub(crate) struct Plan {
     pub(crate) delete_before: Option<(Offset, Cause)>,
     /// More could be deleted if a front end did not need it.
     pub(crate) awaits_frontend: bool,
+    /// The default limits delete up to this offset once a front end has copied the unread records; 0
+    /// if they do not wait for that.
+    pub(crate) copy_before: Offset,
+    /// The same for the set limits, and the count of the unread records.
+    pub(crate) count_before: Offset,
     pub(crate) tier: Expiry,
 }
 
 /// Applies all limits. The partition then deletes only what is committed.
 pub(crate) fn plan(input: &Input) -> Plan {
     let (segments, awaited) = (&input.segments, input.awaited);
+    let over_size_end = end_over_size(segments, input.bytes_max);
     let mut wanted = (
-        input.over_budget_end.min(awaited.despite_budget),
+        input.over_budget_end.min(awaited.despite_budget()),
         Cause::Budget,
     )
-        .max((end_over_size(segments, input.bytes_max), Cause::Size))
-        .max((input.expired_end.min(awaited.despite_age), Cause::Time));
+        .max((over_size_end.min(awaited.first_uncounted), Cause::Size))
+        .max((input.expired_end.min(awaited.despite_age()), Cause::Time));
     plant!("retention-bytes-off-by-one" =>
         if wanted.1 == Cause::Size { wanted.0 = one_segment_further(input, wanted.0) });
     plant!("retention-ms-off-by-one" =>
@@ -89,21 +97,65 @@ pub(crate) fn plan(input: &Input) -> Plan {
         untiered_bytes = untiered.map(|segment| segment.retention_bytes).sum();
     }
     let (end, cause) = wanted;
-    let last = segments
-        .iter()
-        .rfind(|segment| segment.end <= end.min(input.needed_from));
+    let tier = Expiry {
+        age_limit: input.age_limit.clone(),
+        awaited,
+        size_max: input
+            .bytes_max
+            .map(|bytes_max| bytes_max.saturating_sub(untiered_bytes)),
+    };
+    let (by_default, as_set) = wanted_ends(input, &tier, over_size_end);
+    let unless_cleared = |end: Offset, cleared| if end > cleared { end } else { Offset::ZERO };
+    let last_end = input.deletable_end(end);
     Plan {
-        delete_before: last
-            .filter(|segment| segment.end > input.start)
-            .map(|segment| (segment.end, cause)),
-        awaits_frontend: input.needed_from.max(input.start) < end,
-        tier: Expiry {
-            age_limit: input.age_limit.clone(),
-            awaited_from: awaited.despite_age,
-            size_max: input
-                .bytes_max
-                .map(|bytes_max| bytes_max.saturating_sub(untiered_bytes)),
-        },
+        delete_before: (last_end > Offset::ZERO).then_some((last_end, cause)),
+        awaits_frontend: input.needed_from.max(input.start) < end.max(input.default_end()),
+        copy_before: unless_cleared(by_default, awaited.first_uncopied),
+        count_before: unless_cleared(as_set, awaited.first_uncounted),
+        tier,
+    }
+}
+
+/// How far the default limits and the set ones would delete, if no front end had stored readers.
+fn wanted_ends(input: &Input, tier: &Expiry, over_size_end: Offset) -> (Offset, Offset) {
+    let awaited = input.awaited;
+    let mut by_default = input.deletable_end(input.default_end());
+    let mut as_set = input.deletable_end(over_size_end);
+    if !awaited.is_age_default {
+        as_set = as_set.max(input.deletable_end(input.expired_end));
+    }
+    if let Some((chunk, rest)) = input.tier.as_ref().and_then(|tier| tier.oldest) {
+        let is_old = tier.is_old(&chunk);
+        if is_old && awaited.is_age_default && chunk.end <= awaited.first_unsent {
+            by_default = by_default.max(chunk.end);
+        }
+        if is_old && !awaited.is_age_default || tier.is_over_size(rest) {
+            as_set = as_set.max(chunk.end);
+        }
+    }
+    (by_default, as_set)
+}
+
+impl Input {
+    /// The end of the last whole segment below `end` that no front end needs; 0 if there is none.
+    fn deletable_end(&self, end: Offset) -> Offset {
+        let ends = self.segments.iter().map(|segment| segment.end);
+        let last = ends.rev().find(|last| *last <= end.min(self.needed_from));
+        last.filter(|last| *last > self.start).unwrap_or_default()
+    }
+
+    /// The end of the local records that exceed a default limit, and that no link waits for.
+    fn default_end(&self) -> Offset {
+        let limits = [
+            (self.awaited.is_budget_default, self.over_budget_end),
+            (self.awaited.is_age_default, self.expired_end),
+        ];
+        let ends = limits
+            .into_iter()
+            .filter_map(|(is_default, end)| is_default.then_some(end));
+        ends.max()
+            .unwrap_or_default()
+            .min(self.awaited.first_unsent)
     }
 }
 
@@ -123,8 +175,7 @@ fn end_over_size(segments: &[SegmentInfo], bytes_max: Option<u64>) -> Offset {
 /// `retention.ms` and `retention.bytes`, for the chunks of one tier.
 pub(crate) struct Expiry {
     age_limit: Option<AgeLimit>,
-    /// The age limit keeps the records from this offset on.
-    awaited_from: Offset,
+    awaited: Awaited,
     /// `retention.bytes`, less the local bytes after the tier.
     size_max: Option<u64>,
 }
@@ -132,11 +183,17 @@ pub(crate) struct Expiry {
 impl Expiry {
     /// Whether the oldest `chunk` expires, if the later ones have the size `rest`.
     pub(crate) fn is_due(&self, chunk: &Extent, rest: u64) -> bool {
-        self.age_limit
-            .as_ref()
-            .filter(|_| chunk.end <= self.awaited_from)
-            .is_some_and(|limit| limit.is_chunk_expired(chunk.max_timestamp))
-            || self.size_max.is_some_and(|size_max| rest >= size_max)
+        self.is_old(chunk) && chunk.end <= self.awaited.despite_age()
+            || self.is_over_size(rest) && chunk.end <= self.awaited.first_uncounted
+    }
+
+    fn is_old(&self, chunk: &Extent) -> bool {
+        let limit = self.age_limit.as_ref();
+        limit.is_some_and(|limit| limit.is_chunk_expired(chunk.max_timestamp))
+    }
+
+    fn is_over_size(&self, rest: u64) -> bool {
+        self.size_max.is_some_and(|size_max| rest >= size_max)
     }
 
     /// Whether `tier` lists a chunk that has expired or was deleted.
@@ -191,20 +248,56 @@ mod tests {
         assert_eq!(starts, [40, 30, 20, 10, 0]);
     }
 
+    /// The new log start offset, and how far the plan wants a copy and a count.
+    fn outcome(awaited: Awaited) -> [u64; 3] {
+        let input = Input {
+            expired_end: Offset(20),
+            over_budget_end: Offset(35),
+            awaited,
+            ..input()
+        };
+        let plan = plan(&input);
+        [start(&input), plan.copy_before.0, plan.count_before.0]
+    }
+
     #[test]
-    fn each_limit_stops_at_the_segment_that_its_readers_await() {
-        let starts = [(15, 25), (25, 9), (9, 9), (40, 9)].map(|(budget, age)| {
-            start(&Input {
-                expired_end: Offset(30),
-                over_budget_end: Offset(30),
-                awaited: Awaited {
-                    despite_budget: Offset(budget),
-                    despite_age: Offset(age),
-                },
-                ..input()
+    fn only_default_limits_stop_at_the_segment_that_a_link_awaits() {
+        let outcomes = [(true, true), (true, false), (false, true)].map(|(budget, age)| {
+            outcome(Awaited {
+                is_budget_default: budget,
+                is_age_default: age,
+                first_unsent: Offset(15),
+                ..Awaited::default()
             })
         });
-        assert_eq!(starts, [20, 20, 0, 30]);
+        assert_eq!(outcomes, [[10, 0, 0], [20, 0, 0], [30, 0, 0]]);
+    }
+
+    #[test]
+    fn default_limits_wait_for_a_copy_of_whole_segments_that_no_link_awaits() {
+        let outcomes = [(0, 99), (29, 99), (30, 99), (0, 25)].map(|(copied, sent)| {
+            outcome(Awaited {
+                is_budget_default: true,
+                is_age_default: true,
+                first_unsent: Offset(sent),
+                first_uncopied: Offset(copied),
+                first_uncounted: Offset::ZERO,
+            })
+        });
+        assert_eq!(outcomes, [[0, 30, 0], [20, 30, 0], [30, 0, 0], [0, 20, 0]]);
+    }
+
+    #[test]
+    fn a_set_age_waits_for_a_count_and_not_for_a_copy() {
+        let outcomes = [0, 20].map(|counted| {
+            outcome(Awaited {
+                is_budget_default: true,
+                first_uncopied: Offset::ZERO,
+                first_uncounted: Offset(counted),
+                ..Awaited::default()
+            })
+        });
+        assert_eq!(outcomes, [[0, 30, 20], [20, 30, 0]]);
     }
 
     #[test]

@@ -157,7 +157,9 @@ impl Uploader {
         let tier = ctx.metadata.state().tier(key).cloned().unwrap_or_default();
         // Otherwise the records of a commit in between would count twice.
         input.tier.get_or_insert_default().end = tier.log.end;
-        let expiry = plan(&input).tier;
+        let plan = plan(&input);
+        retention::await_count(ctx, key, epoch, &plan);
+        let expiry = plan.tier;
         let local = LocalLog {
             start: input.start,
             stable_end: offsets

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use highwater_metadata::MetadataState;
-use highwater_metadata::settings::BrokerSettings;
-use highwater_partition::ReadySet;
+use highwater_metadata::settings::{BUDGET_SETTING, BrokerSettings};
+use highwater_partition::{Partition, ReadySet};
 use highwater_protocol_peer::ReplicaBudget;
 use highwater_runtime::task::Notify;
 use highwater_runtime::{Lock, Runtime};
@@ -69,7 +69,10 @@ impl RetentionBudget {
                 return own;
             };
             let default = inputs.volume_bytes.map(|bytes| bytes / VOLUME_DIVISOR);
-            state.budget_setting(*id).or(default).unwrap_or(u64::MAX)
+            state
+                .size_setting(*id, BUDGET_SETTING)
+                .or(default)
+                .unwrap_or(u64::MAX)
         };
         let partitions = keys.filter_map(|key| state.partition_by_id(key));
         let majorities = partitions
@@ -135,7 +138,15 @@ impl RetentionBudget {
         self.wake();
     }
 
-    pub(crate) fn wake(&self) {
+    /// Has all that the compacted `partition` stores now cleaned soon, whatever its dirty ratio.
+    pub fn request_cleaning(&self, partition: &Partition) {
+        partition.roll_at_size(0);
+        partition.request_cleaning();
+        self.cleaning_due.notify(partition.key());
+    }
+
+    /// Makes the retention task run a round.
+    pub fn wake(&self) {
         self.changed.notify(TopicIdPartition::new(TopicId::NONE, 0));
     }
 }

@@ -26,9 +26,9 @@ pub enum AppendRejection {
     /// Retry once the operator or retention has freed space.
     #[error("the disk is nearly full: free space or delete records")]
     DiskFull,
-    /// Retry once a push link has sent more, or the operator has made room.
+    /// Retry once a push link or a bridge has sent more, or the operator has made room.
     #[error(
-        "the disk is nearly full of records that wait for a push link: see `highwater link status`"
+        "the disk is nearly full of records that wait for a push link or a bridge: see `highwater cluster status`"
     )]
     AwaitsLink,
     /// The batch cannot be replicated; a retry fails too.

@@ -30,7 +30,7 @@ use highwater_protocol_peer::{
     AnyResponse, Append, AppendOnce, CommittedEnd, EncodedRequest, Handlers, NextSequence, Pending,
     Read, SeekQuery,
 };
-use highwater_types::Offset;
+use highwater_types::{Offset, TopicIdPartition};
 
 use append::handle_append;
 pub use append::{AppendRejection, admit_producer, append_to_leader, awaits_packer};
@@ -56,6 +56,24 @@ use crate::Broker;
 /// [`crate::Frontend::retention_limit`].
 pub fn retention_limit(broker: &Broker, partition: &Partition) -> Offset {
     broker.ctx.frontends.retention_limit(partition.key())
+}
+
+/// Calls [`crate::Frontend::delete_copies`]. Returns whether all front ends have succeeded.
+pub async fn delete_copies(broker: &Broker, partition: TopicIdPartition, end: Offset) -> bool {
+    for frontend in Vec::from_iter(broker.ctx.frontends.iter()) {
+        if !frontend.delete_copies(partition, end).await {
+            return false;
+        }
+    }
+    true
+}
+
+/// If the operator has set `retention.ms` for `partition`, returns whether a timestamp exceeds it.
+pub fn exceeds_set_age(
+    broker: &Broker,
+    partition: TopicIdPartition,
+) -> Option<impl Fn(i64) -> bool + use<>> {
+    crate::background::retention::exceeds_set_age(&broker.ctx, partition)
 }
 
 /// Passes `request` to its handler on this broker. The caller must have checked that its sender may

@@ -121,18 +121,24 @@ async fn delete_one(
     };
     let to = await_retention_limit(broker, &partition, to, limit_deadline).await?;
     let tiers = broker.tiers();
+    let requested = to;
     let to = tiers
         .delete_records(&partition, to, limit_deadline)
         .await
         .map_err(|error| error.wire())?;
-    match partition.delete_records(to, Duration::ZERO).await {
-        Ok(low) => Ok(Deletion::Done(tiers.log_start(partition.key(), low))),
+    let deleted = partition.delete_records(to, Duration::ZERO).await;
+    let (key, start) = (partition.key(), partition.offsets().start);
+    let deletion = match deleted {
+        Ok(low) => Deletion::Done(tiers.log_start(key, low)),
         Err(OffsetError::DeleteNotReplicated) => {
-            let start = to.unwrap_or(partition.offsets().start);
-            Ok(Deletion::AwaitingFollowers(partition, start))
+            Deletion::AwaitingFollowers(partition, to.unwrap_or(start))
         }
-        Err(error) => Err(error.wire()),
-    }
+        Err(error) => return Err(error.wire()),
+    };
+    let has_no_copies = access::delete_copies(broker, key, requested.unwrap_or(start)).await;
+    has_no_copies
+        .then_some(deletion)
+        .ok_or(ResponseError::RequestTimedOut)
 }
 
 /// Whether a link mirrors `partition`, and keeps its log start offset equal to the source's.

@@ -65,6 +65,8 @@ pub struct SessionView {
     pub backlog: u64,
     /// If false, `backlog` is a lower bound.
     pub is_backlog_exact: bool,
+    /// How many offsets were deleted before the session read them. Not all need have matched.
+    pub deleted_offsets: u64,
     /// Ordered by filter.
     pub subscriptions: Vec<SubscriptionView>,
     /// The end of the last connection that a broker remembers; `None` in a list.
@@ -368,6 +370,7 @@ impl Merged {
             };
             let view = &mut list.sessions[at];
             view.backlog = view.backlog.max(it.backlog);
+            view.deleted_offsets = it.deleted_offsets;
             // The count starts at the last snapshot, and omits the QoS 0 messages.
             view.is_backlog_exact = it.is_backlog_exact && !view.is_connected;
         }

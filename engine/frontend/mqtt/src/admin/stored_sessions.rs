@@ -9,14 +9,13 @@ use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_admin::{self as admin, SessionDescription};
 use highwater_protocol_peer::{Handlers, PeerRejection};
 use highwater_runtime::info;
-use highwater_runtime::task::timeout;
 use highwater_types::{SessionInfo, TopicIdPartition};
 
 use crate::frontend::MqttFrontend;
 use crate::mapping::rules;
 use crate::peer::ListStoredSessions;
 use crate::store::backlog::with_backlogs;
-use crate::store::{FindError, SessionHandle, find, takeover};
+use crate::store::{FindError, find};
 
 /// How long one step of a request may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -152,22 +151,7 @@ impl MqttFrontend {
             return Ok(false);
         };
         let runtime = self.ctx.broker.runtime();
-        let delete = async {
-            let (registration, previous) = self.registry.register(key.clone(), runtime.wall_ms());
-            if let Some(ended) = previous {
-                // The sender is never used: dropping it is the signal.
-                let _ = ended.await;
-            }
-            takeover::claim(router, &self.missed_claims, &registration)
-                .await
-                .then_some(())?;
-            let mut handle = SessionHandle::new(&self.store, key.clone(), 0).await?;
-            handle
-                .acquire(router, (true, None), || registration.is_held())
-                .await
-                .ok()
-        };
-        let deleted = timeout(runtime, 2 * TIMEOUT, delete).await.flatten();
+        let deleted = self.session_deletion(router).end(&key).await;
         deleted.ok_or(FindError::Unavailable)?;
         info!(
             runtime,

@@ -23,6 +23,15 @@ pub struct BridgeStatus {
     pub sent_count: u64,
 }
 
+/// The bridge whose local session has `client_id`, unless it was removed.
+pub(crate) fn bridge_of<'a>(
+    bridges: &'a [BridgeDefinition],
+    client_id: &str,
+) -> Option<&'a BridgeDefinition> {
+    let name = client_id.strip_prefix(BRIDGE_ID_PREFIX)?;
+    bridges.iter().find(|bridge| bridge.name == name)
+}
+
 /// The client id of `bridge` at its remote broker.
 pub(crate) fn remote_client_id(broker: &Broker, bridge: &BridgeDefinition) -> String {
     let default = || {

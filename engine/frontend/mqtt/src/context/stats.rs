@@ -28,11 +28,15 @@ pub struct MqttStats {
     pub denied_messages: AtomicU64,
     /// Offsets that were deleted before a tailer or a slow subscriber read them.
     pub deleted_offsets: AtomicU64,
-    /// Messages that the retention budget deleted before a stored session read them, counted per
-    /// session.
+    /// Messages that retention deleted before a stored session, a shared subscription or a bridge read
+    /// them, counted per reader.
     pub unread_deleted: AtomicU64,
     /// The current number of stored sessions with unread messages that the budget deletes next.
     pub sessions_at_risk: AtomicU64,
+    /// The current number of those that end next, because `mqtt.max.unread.bytes` is nearly reached.
+    pub(crate) largest_at_risk: AtomicU64,
+    /// The current size of the copies in `__mqtt_queued`, in bytes, if this broker leads it.
+    pub unread_kept_bytes: AtomicU64,
     /// Subscriptions to `$replay` that were started.
     pub replays: AtomicU64,
     /// Messages of bridges that this broker or the remote one has rejected.
@@ -40,6 +44,15 @@ pub struct MqttStats {
 }
 
 impl MqttStats {
+    /// The number of stored sessions that are about to lose unread messages.
+    pub fn at_risk_count(&self) -> u64 {
+        let counts = [&self.sessions_at_risk, &self.largest_at_risk];
+        counts
+            .iter()
+            .map(|count| count.load(Ordering::Relaxed))
+            .sum()
+    }
+
     /// The topics that got an unmappable record in the minute before the monotonic time `now`, each
     /// with the number since its last minute without one.
     pub fn recent_unmappable(&self, now: Duration) -> Vec<(String, u64)> {

@@ -75,7 +75,7 @@ pub(crate) async fn tiered_until(
 }
 
 /// The catch-all topic also has the wills whose names were exposed after their CONNECT.
-fn may_match(history: &TopicHistory, filters: &[&str]) -> bool {
+pub(crate) fn may_match(history: &TopicHistory, filters: &[&str]) -> bool {
     history.name() == MESSAGES_TOPIC || topics::may_match(history, filters)
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod memory;
 pub(crate) mod message_set;
 pub(crate) mod presence;
 pub(crate) mod queue;
+pub(crate) mod queued;
 mod reclaim;
 mod references;
 pub(crate) mod replay;

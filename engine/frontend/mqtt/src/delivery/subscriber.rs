@@ -17,15 +17,17 @@ use std::task::Waker;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, ReasonCode};
 use highwater_runtime::Charge;
-use highwater_types::{SessionKey, TopicId};
+use highwater_types::{Offset, SessionKey, TopicId, TopicIdPartition};
 
 use super::memory::PinnedWrite;
 use super::queue::DeliveryQueue;
+use super::queued::Copies;
 use super::tailer::Tailer;
 use super::trie::{Owner, Scope, SubscriptionTrie};
+use crate::context::MqttContext;
 use crate::context::authorization::AclCache;
 use crate::context::authorization::session_key;
-use crate::context::bridges::BRIDGE_ID_PREFIX;
+use crate::context::bridges::{BRIDGE_ID_PREFIX, bridge_of};
 use crate::filter::topic_filter;
 use crate::mapping::Message;
 use crate::mapping::offsets::StartOffsets;
@@ -109,6 +111,16 @@ impl Subscriber {
         message.fields.retain && self.client_id.starts_with(BRIDGE_ID_PREFIX)
     }
 
+    /// Which copies of deleted messages the session reads, if it has these topic `filters`.
+    pub(super) fn copies<'a>(&self, ctx: &MqttContext, filters: &'a [&'a str]) -> Copies<'a> {
+        match bridge_of(&ctx.broker.settings().mqtt_bridges, &self.client_id) {
+            // An edited filter inherits the backlog of the previous one.
+            Some(bridge) if bridge.keeps_backlog() => Copies::All,
+            None if self.session.borrow().stored.is_some() => Copies::Matching(filters),
+            Some(_) | None => Copies::None,
+        }
+    }
+
     /// The QoS of `message` before a subscription limits it.
     #[inline]
     pub(crate) fn qos_of(&self, message: &Message<'_>) -> QoS {
@@ -181,6 +193,15 @@ impl Subscriber {
                 *cursor = start.min(*cursor);
             }
         }
+    }
+
+    /// Makes the subscriber read `partition` for itself from `offset` on, unless it lags there already.
+    pub(super) fn lag_from(&self, partition: TopicIdPartition, offset: Offset) {
+        let cursors = &mut self.queue.borrow_mut().cursors;
+        cursors.entry(partition).or_insert_with(|| {
+            self.wake();
+            offset
+        });
     }
 
     /// Wakes the connection's task.

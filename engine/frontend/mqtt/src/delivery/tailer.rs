@@ -153,10 +153,7 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
                 }
             }
             Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
-                report_deleted(&hub.ctx, (partition, from, start), None);
-                for subscriber in hub.subscribers.borrow().values() {
-                    on_deleted(&hub, subscriber, (partition, from, start));
-                }
+                pass_deleted(&hub, (partition, from, start));
                 position.set(start);
             }
             Err(ReadFailure::OutOfRange { end, .. }) => {
@@ -178,6 +175,28 @@ async fn tail(hub: Rc<DeliveryHub>, partition: TopicIdPartition, position: Rc<Ce
         }
         // The subscribers write before the next read.
         yield_now().await;
+    }
+}
+
+/// Called when the tailer skips the deleted offsets `[from, start)`. Stored sessions start to lag, and
+/// then read the copies of their messages.
+fn pass_deleted(hub: &DeliveryHub, (partition, from, start): (TopicIdPartition, Offset, Offset)) {
+    let mut is_missed = false;
+    let subscribers = hub.subscribers.borrow();
+    for subscriber in subscribers
+        .values()
+        .filter(|it| it.subscriptions().reads_log())
+    {
+        if subscriber.session.borrow().stored.is_some() {
+            hub.runtime().mark("mqtt.tailer-behind-retention");
+            subscriber.lag_from(partition, from);
+        } else {
+            is_missed = true;
+            on_deleted(hub, subscriber, (partition, from, start));
+        }
+    }
+    if is_missed {
+        report_deleted(&hub.ctx, (partition, from, start), None);
     }
 }
 
@@ -213,11 +232,7 @@ fn exclude(
     plant!("excluded-owner-skips-records" => let from = from.plus(1));
     for subscriber in hub.subscribers.borrow().values() {
         if subscriber.owner == owner && subscriber.subscriptions().reads_log() {
-            let cursors = &mut subscriber.queue.borrow_mut().cursors;
-            cursors.entry(partition).or_insert_with(|| {
-                subscriber.wake();
-                from
-            });
+            subscriber.lag_from(partition, from);
         }
     }
     Scope::Without(owner)

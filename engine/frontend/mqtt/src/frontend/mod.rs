@@ -8,6 +8,7 @@ pub(crate) mod sys;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use highwater_broker::access::Router;
 use highwater_broker::{Broker, ClientQuotas, Security};
 use highwater_runtime::Lock;
 
@@ -17,8 +18,10 @@ use crate::delivery::mailbox::Mailboxes;
 use crate::retained::RetainedStore;
 use crate::shared_subscription::SharedSubscriptionDispatchers;
 use crate::store::SessionStore;
+use crate::store::deletion::SessionDeletion;
 use crate::store::registry::ClientRegistry;
 use crate::store::takeover::MissedClaims;
+use crate::unread::queue::QueueStore;
 
 pub use hub::Hub;
 
@@ -29,10 +32,13 @@ pub struct MqttFrontend {
     pub(crate) mailboxes: Mailboxes,
     pub(crate) missed_claims: MissedClaims,
     pub(crate) retained: RetainedStore,
+    pub(crate) queue: QueueStore,
     pub(crate) store: Arc<SessionStore>,
     pub(crate) dispatchers: Arc<SharedSubscriptionDispatchers>,
     load_averages: Lock<sys::LoadAverages>,
     pub(crate) has_background_tasks: AtomicBool,
+    /// Whether the task runs that counts unread messages.
+    pub(crate) counts_unread: AtomicBool,
     /// Whether [`MqttFrontend::recover`] has corrected the sessions, so that they may be loaded.
     pub(crate) is_recovered: AtomicBool,
 }
@@ -51,13 +57,24 @@ impl MqttFrontend {
             mailboxes: Mailboxes::default(),
             missed_claims: MissedClaims::default(),
             retained: RetainedStore::new(&ctx.broker),
+            queue: QueueStore::default(),
             dispatchers: SharedSubscriptionDispatchers::new(&ctx, &store),
             store,
             ctx,
             load_averages: Lock::default(),
             has_background_tasks: AtomicBool::new(false),
+            counts_unread: AtomicBool::new(false),
             is_recovered: AtomicBool::new(false),
         })
+    }
+
+    pub(crate) fn session_deletion<'a>(&'a self, router: &'a Router) -> SessionDeletion<'a> {
+        SessionDeletion {
+            store: &self.store,
+            registry: &self.registry,
+            missed_claims: &self.missed_claims,
+            router,
+        }
     }
 
     /// The counters of skipped messages.

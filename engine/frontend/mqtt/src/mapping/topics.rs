@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_broker::Broker;
 use highwater_broker::access::{self, message_topics};
 use highwater_metadata::mapping::TopicHistory;
-use highwater_metadata::state::{NewTopic, RETAINED_TOPIC, SESSIONS_TOPIC};
+use highwater_metadata::state::{NewTopic, QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC};
 use highwater_runtime::interval;
 use highwater_runtime::task::{Semaphore, timeout};
 use highwater_types::{Offset, TopicIdPartition};
@@ -46,6 +46,12 @@ pub(crate) fn retained_partition(broker: &Broker) -> Option<TopicIdPartition> {
     ))
 }
 
+/// The partition that stores the unread messages beyond retention, if its topic exists.
+pub(crate) fn queued_partition(broker: &Broker) -> Option<TopicIdPartition> {
+    let state = broker.metadata().state();
+    Some(TopicIdPartition::new(state.topic(QUEUED_TOPIC)?.id, 0))
+}
+
 /// Whether no topic can hold a publish, and the local replicas of the internal topics are empty.
 pub(crate) fn are_unused(broker: &Broker) -> bool {
     let catalog = broker.catalog();
@@ -55,6 +61,7 @@ pub(crate) fn are_unused(broker: &Broker) -> bool {
         .flatten()
         .flat_map(|it| it.online_partitions());
     replicas.all(|it| it.offsets().end == Offset::ZERO)
+        && queued_partition(broker).is_none()
         && !mapped_partitions(broker)
             .iter()
             .any(|(_, history)| history.is_target())
@@ -150,6 +157,14 @@ pub(crate) fn new_retained_topic(broker: &Broker) -> NewTopic {
             set("delete.retention.ms", &delete_retention_ms),
         ],
         ..NewTopic::named(RETAINED_TOPIC)
+    }
+}
+
+/// The queued messages outlive their source records like the retained ones.
+pub(crate) fn new_queued_topic(broker: &Broker) -> NewTopic {
+    NewTopic {
+        name: QUEUED_TOPIC.to_owned(),
+        ..new_retained_topic(broker)
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod browse;
 mod filtered;
+mod queued;
 mod shared_subscription;
 
 use bytes::Bytes;
@@ -16,6 +17,10 @@ pub use browse::{
     TreeSubscriber,
 };
 pub use filtered::{FilteredRead, FilteredRecords};
+pub use queued::{
+    CopyProgress, CopyUnread, DeleteQueued, HasQueuedTopic, ListReaders, QueuedRecords, ReadQueued,
+    SourceRange,
+};
 pub use shared_subscription::{
     Assignment, MemberHeartbeat, MemberReport, SharedSubscriptionAction, SharedSubscriptionMember,
     SharedSubscriptionRequest, SharedSubscriptionResponse, WatchMembers,

@@ -25,7 +25,7 @@ use super::backlog::Backlog;
 use crate::mapping::offsets::StartOffsets;
 use crate::peer::{MemberReport, SharedSubscriptionMember, SharedSubscriptionResponse};
 pub(super) use config::GroupConfig;
-pub(crate) use format::{reset_member_epochs, truncate_group};
+pub(crate) use format::{group_position, reset_member_epochs, truncate_group};
 use member::{Assigned, Member, Offer};
 
 /// The memory of a member, without its names.

@@ -39,7 +39,7 @@ use crate::peer::{SharedSubscriptionRequest, SharedSubscriptionResponse, WatchMe
 use crate::store::SessionStore;
 use dispatcher::Dispatcher;
 use dormant::DormantGroups;
-pub(crate) use group::{reset_member_epochs, truncate_group};
+pub(crate) use group::{group_position, reset_member_epochs, truncate_group};
 pub(crate) use membership::{JoinError, Membership};
 use notifications::Notifications;
 use readers::Readers;

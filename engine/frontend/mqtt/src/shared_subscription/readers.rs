@@ -20,7 +20,7 @@ use super::dispatcher::Dispatcher;
 use super::group::SharedSubscription;
 use crate::delivery::filtered;
 use crate::delivery::match_budget::{Exclusion, MatchBudget};
-use crate::delivery::tailer::{READ_BYTES, report_deleted};
+use crate::delivery::tailer::READ_BYTES;
 use crate::delivery::trie::{Matches, Scope, SubscriptionTrie};
 use crate::filter::topic_filter;
 use crate::mapping::offsets::StartOffsets;
@@ -248,11 +248,10 @@ impl Readers {
                     must_yield = budget.end_read(&self.trie.borrow(), records.stored_len());
                 }
                 Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
-                    report_deleted(
-                        &self.dispatchers.services.ctx,
-                        (partition, from, start),
-                        None,
-                    );
+                    // Each group then reads the copies of its messages.
+                    for dispatcher in self.dispatchers.all() {
+                        dispatcher.leave_tail(partition, from);
+                    }
                     from = start;
                 }
                 Err(ReadFailure::OutOfRange { end, .. }) => {

@@ -3,17 +3,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use highwater_broker::access::{ReadFailure, Router};
+use highwater_broker::access::Router;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_protocol_admin::SessionDescription;
 use highwater_protocol_mqtt::QoS;
 use highwater_runtime::interval;
 use highwater_runtime::task::yield_now;
-use highwater_types::{Offset, SessionInfo, SessionKey, TopicIdPartition};
+use highwater_types::{Offset, SessionInfo, TopicIdPartition};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
-use super::unread::Reader;
+use crate::context::bridges::BRIDGE_ID_PREFIX;
 use crate::delivery::filtered;
+use crate::delivery::queued::{Copies, or_copies};
 use crate::delivery::trie::{Matches, NODE_BYTES, SubscriptionTrie};
 use crate::filter::{filter_cost, topic_filter};
 use crate::mapping::has_expired;
@@ -25,7 +26,6 @@ const COST_MAX: usize = 1 << 18;
 
 /// A session whose backlog is being counted.
 pub(crate) struct Counted {
-    pub(super) key: SessionKey,
     pub(crate) description: SessionDescription,
     subscriptions: Vec<StoredSubscription>,
     progress: Progress,
@@ -100,6 +100,8 @@ async fn count(
         .map(|it| topic_filter(&it.filter).to_owned())
         .collect();
     let filters: Vec<&str> = owned.iter().map(String::as_str).collect();
+    let has_bridge =
+        (sessions.iter()).any(|it| it.description.client_id.starts_with(BRIDGE_ID_PREFIX));
     while from < end && runtime.mono() < deadline {
         // A count is not worth downloads, and bridges repeat theirs every few seconds.
         if let Some(until) = filtered::tiered_until(router, partition, from, &filters).await {
@@ -109,10 +111,17 @@ async fn count(
             from = until;
             continue;
         }
-        match filtered::read(router, partition, from..end, &filters).await {
+        let read = filtered::read(router, partition, from..end, &filters).await;
+        let copies = if has_bridge {
+            Copies::All
+        } else {
+            Copies::Matching(&filters)
+        };
+        match or_copies(read, router, (partition, from..end), copies).await {
             // A follower may not know yet that these records are committed.
-            Ok(records) if records.end() <= from => runtime.sleep(interval::RETRY).await,
-            Ok(records) => {
+            Ok(unread) if unread.records.end() <= from => runtime.sleep(interval::RETRY).await,
+            Ok(unread) => {
+                let records = &unread.records;
                 let mut mapper = RecordMapper::new(router.broker(), partition);
                 let mut matches = Matches::default();
                 for (offset, message) in mapper.messages(records.frames()) {
@@ -128,13 +137,13 @@ async fn count(
                         session.description.backlog += u64::from(of_session.iter().any(gets));
                     }
                 }
-                from = records.end();
-            }
-            Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
-                for (session, own) in sessions.iter_mut().zip(starts) {
-                    session.description.deleted_offsets += start.0.saturating_sub(own.max(&from).0);
+                if unread.deleted_count(&(from..records.end())) > 0 {
+                    for (session, own) in sessions.iter_mut().zip(starts) {
+                        session.description.deleted_offsets +=
+                            unread.deleted_count(&(from.max(*own)..records.end()));
+                    }
                 }
-                from = start;
+                from = records.end();
             }
             Err(_) => return false,
         }
@@ -171,7 +180,6 @@ impl Counted {
             deleted_offsets: progress.deleted_offsets,
         };
         Self {
-            key: session.key,
             description,
             subscriptions,
             progress,
@@ -186,16 +194,6 @@ impl Counted {
             .filter(|it| history.may_match(topic_filter(&it.filter)))
             .map(|it| self.start_of(it, partition));
         starts.min().unwrap_or(Offset::MAX)
-    }
-
-    /// The subscriptions that can have a backlog in `partition`.
-    pub(super) fn readers(&self, partition: TopicIdPartition) -> impl Iterator<Item = Reader<'_>> {
-        let all = self.subscriptions.iter().map(move |it| Reader {
-            filter: topic_filter(&it.filter),
-            start: self.start_of(it, partition),
-            excluded: it.options.no_local.then_some(&self.description.client_id),
-        });
-        all.filter(|it| it.start < Offset::MAX)
     }
 
     fn start_of(&self, subscription: &StoredSubscription, partition: TopicIdPartition) -> Offset {

@@ -6,6 +6,7 @@
 //! ```
 
 pub(crate) mod backlog;
+pub(crate) mod deletion;
 pub(crate) mod format;
 #[cfg(debug_assertions)]
 pub(crate) mod fuzz;
@@ -16,7 +17,6 @@ pub(crate) mod registry;
 mod rounds;
 mod superseded;
 pub(crate) mod takeover;
-pub(crate) mod unread;
 mod will_recovery;
 mod wills;
 
@@ -36,9 +36,11 @@ use highwater_runtime::WriteClass;
 use highwater_runtime::metrics::Counter;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::{Lock, MemoryAccount, info};
-use highwater_types::{BrokerId, ConnectionId, LeaderEpoch, SessionKey, SessionRequest, plant};
+use highwater_types::{
+    BrokerId, ConnectionId, LeaderEpoch, SessionInfo, SessionKey, SessionRequest, plant,
+};
 
-use crate::peer::{ListStoredSessions, SessionOperation};
+use crate::peer::{ListReaders, ListStoredSessions, SessionOperation};
 use crate::session::idle_producers::IdleProducers;
 use rounds::{Outcome, RoundPublisher};
 use wills::WillPublisher;
@@ -284,21 +286,36 @@ impl SessionStore {
         count: usize,
     ) -> Response<ListStoredSessions> {
         let page = |coordinator: &SessionCoordinator| {
-            let mut len = 0;
-            let sessions = coordinator.sessions_after(after).take(count);
-            let page = sessions.take_while(|it| {
-                let added = it.key.as_str().len() + it.subscriptions.len() + it.progress.len();
-                let has_room = len < PAGE_BYTES;
-                len += added;
-                has_room
-            });
-            page.collect()
+            first_page(coordinator.sessions_after(after).take(count))
         };
         let sessions = self
             .coordinators
             .shard_at(partition)
             .and_then(|shard| shard.read(page));
         sessions.map_err(PeerRejection::unavailable)
+    }
+
+    /// Handles [`ListReaders`].
+    pub(crate) async fn handle_list_readers(&self, request: &ListReaders) -> Response<ListReaders> {
+        let shard = self.coordinators.shard_at(request.partition);
+        let shard = shard.map_err(PeerRejection::unavailable)?;
+        // A deposed coordinator lacks the subscriptions that its successor has stored.
+        if request.must_be_current
+            && !self
+                .broker
+                .confirm_leadership(shard.partition().key())
+                .await
+        {
+            return Err(PeerRejection::unavailable(CoordinatorError::Unavailable));
+        }
+        let page = |coordinator: &SessionCoordinator| {
+            first_page(
+                coordinator
+                    .all_sessions_after(&request.after)
+                    .take(PAGE_SESSIONS),
+            )
+        };
+        shard.read(page).map_err(PeerRejection::unavailable)
     }
 
     /// How long until the connections of a broker count as lost; `None` if it is live.
@@ -366,6 +383,18 @@ impl SessionStore {
             }
         }
     }
+}
+
+/// The first of `sessions`, up to about [`PAGE_BYTES`].
+fn first_page(sessions: impl Iterator<Item = SessionInfo>) -> Vec<SessionInfo> {
+    let mut len = 0;
+    let page = sessions.take_while(|it| {
+        let added = it.key.as_str().len() + it.subscriptions.len() + it.progress.len();
+        let has_room = len < PAGE_BYTES;
+        len += added;
+        has_room
+    });
+    page.collect()
 }
 
 /// The bytes of the will or the subscriptions that `request` stores. Those of a connection's last

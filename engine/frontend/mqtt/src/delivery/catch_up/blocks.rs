@@ -11,6 +11,7 @@ use highwater_runtime::interval;
 use highwater_types::{Knob, MemoryKind, Offset, Position, TopicIdPartition, plant};
 
 use super::NeedsTier;
+use crate::delivery::queued::{Copies, or_copies};
 
 /// A call returns once it has this many bytes of records.
 const FRAMES_BYTES: Knob<usize> = Knob::new("mqtt.catch.up.bytes", 128 << 10);
@@ -28,8 +29,6 @@ pub(crate) struct Frames {
     bytes: Vec<u8>,
     /// For each of those offsets, the position in `bytes`; `None` if there is no such record.
     positions: Vec<Option<usize>>,
-    /// The log start offset, if some of the records are below it.
-    pub(crate) log_start: Option<Offset>,
 }
 
 impl Frames {
@@ -95,17 +94,17 @@ impl BlockCache {
                         Err(NeedsTier)
                     };
                 }
-                match router
+                let read = router
                     .read(partition, offset, RecordBlock::READ_BYTES, interval::POLL)
-                    .await
-                {
+                    .await;
+                let read =
+                    or_copies(read, router, (partition, offset..Offset::MAX), Copies::All).await;
+                match read.map(|unread| unread.records) {
                     Ok(records) if records.end() > offset => {
                         missed_bytes += records.stored_len();
                         block = Some(self.0.insert(partition, records.to_block()));
                     }
-                    Err(ReadFailure::OutOfRange { start, .. }) => {
-                        frames.log_start = Some(start).filter(|it| offset < *it)
-                    }
+                    Err(ReadFailure::OutOfRange { .. }) => {}
                     Err(_)
                         if router
                             .broker()
@@ -120,9 +119,6 @@ impl BlockCache {
             let frame = block.as_ref().and_then(|block| block.frame(offset));
             frames.positions.push(frame.map(|_| frames.bytes.len()));
             frames.bytes.extend_from_slice(frame.unwrap_or_default());
-            if frames.log_start.is_some() {
-                break;
-            }
             last = block.map(|block| (partition, block));
         }
         Ok(frames)

@@ -8,14 +8,13 @@ mod blocks;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use highwater_broker::access::ReadFailure;
-use highwater_record::FrameView;
 use highwater_runtime::interval;
 
 use highwater_types::{Offset, TopicIdPartition, plant};
 
 use super::dispatch::Reader;
 use super::match_budget::MatchBudget;
+use super::queued::{Unread, or_copies};
 use super::tailer::{deliver, on_deleted, report_deleted};
 use super::{DeliveryHub, Subscriber, filtered};
 use crate::filter::topic_filter;
@@ -57,6 +56,8 @@ pub(crate) async fn read_once(
     let next = from;
     plant!("catch-up-skips-record" => let next = from.plus(1));
     let read = filtered::read(&hub.router, partition, next..tail, &filters).await;
+    let copies = subscriber.copies(&hub.ctx, &filters);
+    let read = or_copies(read, &hub.router, (partition, next..tail), copies).await;
     // Concurrent reads may have taken the memory.
     if !hub.memory.may_read(subscriber) {
         return Ok(());
@@ -71,14 +72,8 @@ pub(crate) async fn read_once(
         return Ok(());
     }
     match read {
-        Ok(records) if records.end() > from => advance(
-            hub,
-            subscriber,
-            (partition, from, records.end()),
-            records.frames(),
-        ),
-        Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
-            skip_to(hub, subscriber, (partition, from, start))
+        Ok(unread) if unread.records.end() > from => {
+            advance(hub, subscriber, (partition, from), &unread)
         }
         // A new leader or a follower may not know yet that these records are committed.
         Ok(_) | Err(_) => runtime.sleep(interval::RETRY).await,
@@ -86,12 +81,12 @@ pub(crate) async fn read_once(
     Ok(())
 }
 
-/// Queues `frames`, the session's records in `[from, end)`, and moves its cursor.
-fn advance<'a>(
+/// Queues the session's records in `unread`, which was read at `from`, and moves its cursor.
+fn advance(
     hub: &DeliveryHub,
     subscriber: &Rc<Subscriber>,
-    (partition, from, end): (TopicIdPartition, Offset, Offset),
-    frames: impl Iterator<Item = FrameView<'a>>,
+    (partition, from): (TopicIdPartition, Offset),
+    unread: &Unread,
 ) {
     let Some(tail) = tail_if_unchanged(hub, subscriber, partition, from) else {
         return;
@@ -99,31 +94,20 @@ fn advance<'a>(
     let limit = limit(hub, partition, &subscriber.queue.borrow().cursors);
     let next = deliver(
         hub,
-        (partition, frames),
-        end.min(tail).min(limit.max(from)),
+        (partition, unread.records.frames()),
+        unread.records.end().min(tail).min(limit.max(from)),
         (subscriber.scope(), &mut MatchBudget::default()),
         Reader::CatchUp,
     );
     set_cursor(subscriber, partition, next, tail);
-}
-
-/// Moves the session's cursor past the deleted offsets `[from, start)`.
-fn skip_to(
-    hub: &DeliveryHub,
-    subscriber: &Subscriber,
-    (partition, from, start): (TopicIdPartition, Offset, Offset),
-) {
-    if let Some(tail) = tail_if_unchanged(hub, subscriber, partition, from) {
-        subscriber
-            .deleted_offsets
-            .set(subscriber.deleted_offsets.get() + start.since(from));
+    if let deleted_count @ 1.. = unread.deleted_count(&(from..next)) {
+        subscriber.deleted_offsets.update(|sum| sum + deleted_count);
         report_deleted(
             &hub.ctx,
-            (partition, from, start),
+            (partition, from, next),
             Some(&subscriber.client_id),
         );
-        set_cursor(subscriber, partition, start, tail);
-        on_deleted(hub, subscriber, (partition, from, start));
+        on_deleted(hub, subscriber, (partition, from, next));
     }
 }
 

@@ -14,6 +14,7 @@ use highwater_types::{Offset, TopicIdPartition};
 
 use super::Dispatcher;
 use crate::delivery::filtered;
+use crate::delivery::queued::{Copies, or_copies};
 use crate::delivery::tailer::{READ_BYTES, report_deleted};
 use crate::filter::topic_filter;
 use crate::mapping::source::{self, RecordMapper};
@@ -79,17 +80,6 @@ impl Dispatcher {
             };
             match result {
                 Ok(cursor) => valid_cursor = Some(cursor),
-                Err(ReadFailure::OutOfRange { start, .. }) if from < start => {
-                    let is_skipped =
-                        self.advance(readers, partition, from..start, MatchedRecords::default());
-                    if is_skipped && self.matchable_partitions().contains(&partition) {
-                        report_deleted(
-                            &self.services.ctx,
-                            (partition, from, start),
-                            Some(&self.filter),
-                        );
-                    }
-                }
                 Err(ReadFailure::OutOfRange { end, .. }) if end < from => {
                     self.update(|group| group.truncate_to(partition, end))?
                 }
@@ -115,7 +105,8 @@ impl Dispatcher {
         self.runtime().mark("mqtt.share-catch-up");
         let is_busy = self.update(|group| group.backlog.begin_read(partition)) == Some(true);
         let is_scanned = is_busy && tail.since(from) <= SCANNED_LAG_MAX;
-        let records = if is_scanned && router.tiered_until(partition, from).await.is_none() {
+        let filters = [topic_filter(&self.filter)];
+        let read = if is_scanned && router.tiered_until(partition, from).await.is_none() {
             source::read(
                 router,
                 partition,
@@ -123,21 +114,41 @@ impl Dispatcher {
                 2 * READ_BYTES.get(),
                 Duration::ZERO,
             )
-            .await?
+            .await
         } else {
-            filtered::read(router, partition, offsets, &[topic_filter(&self.filter)]).await?
+            filtered::read(router, partition, offsets.clone(), &filters).await
         };
+        let unread = or_copies(
+            read,
+            router,
+            (partition, offsets),
+            Copies::Matching(&filters),
+        )
+        .await?;
+        let records = &unread.records;
         // A new leader or a follower may not know yet that these records are committed.
         let mut end = records.end().min(limit());
         if end <= from {
             return Err(ReadFailure::Unavailable);
         }
-        let mut matched = self.matching(partition, &records);
+        let mut matched = self.matching(partition, records);
         let fits = (self.state.lock().group.as_ref()).is_some_and(|it| self.may_keep(it, &matched));
         if !fits && let Some(dropped) = matched.shorten() {
             end = end.min(dropped);
         }
-        if self.advance(readers, partition, from..end, matched) && end >= tail {
+        if !self.advance(readers, partition, from..end, matched) {
+            return Ok(end);
+        }
+        if unread.deleted_count(&(from..end)) > 0
+            && self.matchable_partitions().contains(&partition)
+        {
+            report_deleted(
+                &self.services.ctx,
+                (partition, from, end),
+                Some(&self.filter),
+            );
+        }
+        if end >= tail {
             let tail = readers.positions().of(partition);
             self.update(|group| group.backlog.skip_unmatched(partition, tail));
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_codec::{BadReason, Field, Input, Output};
 use highwater_coordinator::machine::RecordError;
-use highwater_types::{Offset, TopicIdPartition, plant};
+use highwater_types::{Offset, SessionKey, TopicIdPartition, plant};
 
 use super::assign::RESERVED_SERIALS;
 use super::member::{Assigned, Member, Offer};
@@ -77,6 +77,39 @@ impl SharedSubscription {
         input.end()?;
         Ok(group)
     }
+}
+
+/// What a stored group waits for.
+pub(crate) struct GroupPosition {
+    /// It has not assigned the matching records from these offsets on.
+    pub(crate) cursors: StartOffsets,
+    /// The earlier records that are not acknowledged.
+    pub(crate) references: Vec<(TopicIdPartition, Offset)>,
+    pub(crate) members: Vec<SessionKey>,
+    /// Whether any member has QoS 1 or 2.
+    pub(crate) has_qos: bool,
+}
+
+/// Decodes the position of a stored group; `None` if it is corrupt or has no member.
+pub(crate) fn group_position(bytes: &Bytes) -> Option<GroupPosition> {
+    let group = SharedSubscription::decode(bytes, GroupConfig::default(), Duration::ZERO).ok()?;
+    let members = || group.members.values();
+    let assigned = members().flat_map(|member| member.assigned.values().map(|it| &it.offer));
+    let key = |member: &Member| {
+        let properties = &member.properties;
+        SessionKey::new(properties.client_id.as_str().into(), &properties.user)
+    };
+    (!group.members.is_empty()).then(|| GroupPosition {
+        cursors: group.backlog.first_unassigned(&StartOffsets::default()),
+        references: (group
+            .waiting
+            .values()
+            .chain(assigned)
+            .map(|offer| offer.record))
+        .collect(),
+        members: members().map(key).collect(),
+        has_qos: members().any(|member| member.properties.qos > 0),
+    })
 }
 
 /// Removes the offsets beyond `end_of` from a stored group; `None` if it has none.

@@ -1,4 +1,4 @@
-//! The messages that the retention budget deletes next, and which of them a session has not read.
+//! The messages that a set limit deletes next, and which of them a session has not read.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,12 +33,12 @@ pub(super) struct Candidates {
 type Candidate = (Offset, u32);
 
 /// A subscription with QoS 1 or 2, in one partition.
-pub(crate) struct Reader<'a> {
-    pub(crate) filter: &'a str,
+pub(super) struct Reader<'a> {
+    pub(super) filter: &'a str,
     /// The first unread offset.
-    pub(crate) start: Offset,
+    pub(super) start: Offset,
     /// The session's client id if the subscription has No Local.
-    pub(crate) excluded: Option<&'a str>,
+    pub(super) excluded: Option<&'a str>,
 }
 
 /// The unread messages of one session in one segment.

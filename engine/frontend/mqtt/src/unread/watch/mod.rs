@@ -1,5 +1,5 @@
-//! Warns before the retention budget deletes unread messages of stored sessions, and counts those
-//! that it has deleted (ADR 48).
+//! Counts the unread messages that the operator's limits delete, and warns before the retention budget
+//! does so (ADR 48).
 //!
 //! A leader reads the records that are deleted next, once, and keeps the names and offsets of those
 //! with QoS 1 or 2. From time to time it pages through the cluster's sessions, and turns these into
@@ -8,24 +8,23 @@
 mod candidates;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
-use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_runtime::{LogLimiter, warn};
-use highwater_types::{Offset, SessionKey, TopicIdPartition};
+use highwater_types::{MqttLosses, Offset, SessionKey, TopicIdPartition};
 
-pub(super) use self::candidates::Reader;
-use self::candidates::{Candidates, Unread};
-use super::backlog::Counted;
+use self::candidates::{Candidates, Reader, Unread};
+use super::reader::{Freshness, KnownReader, for_each_page, name_of};
+use super::report_losses;
 use crate::context::{MqttContext, stats};
 use crate::mapping::has_expired;
 use crate::mapping::source::{self, RecordMapper};
-use crate::peer::ListStoredSessions;
 
 const READ_BYTES: u32 = 1 << 20;
 /// At this much memory for candidates, the sessions are checked before more is read.
@@ -39,21 +38,24 @@ const FULL_PAUSE_FACTOR: u32 = 10;
 /// Beyond this many sessions with unread messages, each counts them in a few ranges of segments.
 const EXACT_SESSIONS_MAX: usize = 1_024;
 const RANGES_MAX: usize = 4;
-const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connected session may have read messages without having saved its position for this long.
 const SAVE_DELAY: Duration = Duration::from_secs(5);
 
-/// The task that watches the partitions in the budget that this broker leads.
+/// The task that watches the partitions that this broker leads.
 pub(crate) struct UnreadWatch {
     ctx: Arc<MqttContext>,
     router: Rc<Router>,
     partitions: BTreeMap<TopicIdPartition, Watched>,
     risk_log: LogLimiter,
+    /// What the controller has not stored yet.
+    unreported: MqttLosses,
 }
 
 #[derive(Default)]
 struct Watched {
     /// The records below this offset are deleted next.
+    inspect_before: Offset,
+    /// The same for the retention budget alone, which announces its deletions.
     warn_before: Offset,
     /// The next offset to read.
     next: Offset,
@@ -74,6 +76,8 @@ struct Backlog {
 #[derive(Default)]
 struct Checked {
     log_start: Offset,
+    /// The offsets whose unread messages were copied before a default limit deleted them.
+    copied: Range<Offset>,
     /// No session has unread messages below this offset.
     oldest_position: Offset,
     backlogs: BTreeMap<SessionKey, Vec<Backlog>>,
@@ -91,6 +95,7 @@ impl UnreadWatch {
             router,
             partitions: BTreeMap::new(),
             risk_log: LogLimiter::default(),
+            unreported: MqttLosses::default(),
         };
         let (mut check_at, mut needs_check) = (Duration::ZERO, false);
         while !broker.is_stopping() {
@@ -113,6 +118,9 @@ impl UnreadWatch {
                         .await;
                 }
             }
+            if report_losses(&broker, &this.unreported).await.is_some() {
+                this.unreported = MqttLosses::default();
+            }
             if !has_read {
                 timeout(runtime, PAUSE_MIN, due.notified()).await;
             }
@@ -130,16 +138,23 @@ impl UnreadWatch {
     /// Reads once from each partition that has records to inspect. Returns whether any advanced.
     async fn read_next(&mut self) -> bool {
         let (budget, mut has_read) = (self.ctx.broker.retention_budget(), false);
-        let targets = budget.next_deletions();
+        let (pending, warned) = (self.ctx.broker.pending_deletions(), budget.next_deletions());
+        let mut targets = pending.inspections();
+        for (key, warn_before) in &warned {
+            let end = targets.entry(*key).or_default();
+            *end = (*warn_before).max(*end);
+        }
         self.partitions.retain(|key, _| targets.contains_key(key));
         let mut is_full = self.is_full();
-        for (key, warn_before) in targets {
+        for (key, inspect_before) in targets {
             let watched = self.partitions.entry(key).or_default();
             let before = watched.next;
-            watched.warn_before = warn_before;
-            if before < warn_before && !is_full {
+            watched.inspect_before = inspect_before;
+            watched.warn_before = warned.get(&key).copied().unwrap_or_default();
+            if before < inspect_before && !is_full {
                 watched.read(&self.router, key).await;
             }
+            pending.set_inspected(key, watched.next);
             budget.set_inspected(key, watched.next);
             if watched.next > before {
                 (has_read, is_full) = (true, self.is_full());
@@ -156,7 +171,8 @@ impl UnreadWatch {
         let begin = |key: &TopicIdPartition| {
             let offsets = broker.catalog().with_key(*key)?.offsets();
             Some(Checked {
-                log_start: offsets.start,
+                log_start: broker.tiers().log_start(*key, offsets.start),
+                copied: broker.pending_deletions().copied(*key),
                 oldest_position: offsets.last_stable,
                 ..Checked::default()
             })
@@ -166,44 +182,23 @@ impl UnreadWatch {
             .keys()
             .map(begin)
             .collect::<Option<Vec<_>>>()?;
-        let shards = broker
-            .catalog()
-            .named(SESSIONS_TOPIC)
-            .map(|it| (it.id, it.partitions.len() as u32));
-        for shard in shards
-            .into_iter()
-            .flat_map(|(id, count)| (0..count).map(move |at| TopicIdPartition::new(id, at)))
-        {
-            let mut after = String::new();
-            loop {
-                let call = ListStoredSessions {
-                    partition: shard.partition,
-                    after,
-                };
-                let page = self
-                    .router
-                    .call_leader(shard, call, LIST_TIMEOUT)
-                    .await
-                    .ok()?;
-                let Some(last) = page.last() else { break };
-                after = last.key.as_str().to_owned();
-                let sessions: Vec<_> = page
-                    .into_iter()
-                    .filter(|it| it.expiry_s > 0)
-                    .map(Counted::new)
-                    .collect();
-                for ((key, watched), result) in self.partitions.iter().zip(&mut results) {
-                    yield_now().await;
-                    watched
-                        .check(*key, &sessions, broker.runtime().mono(), result)
-                        .await;
-                }
+        let check_page = async |readers: Vec<KnownReader>| {
+            for ((key, watched), result) in self.partitions.iter().zip(&mut results) {
+                yield_now().await;
+                watched
+                    .check(*key, &readers, broker.runtime().mono(), result)
+                    .await;
             }
-        }
+        };
+        for_each_page(&self.ctx, &self.router, Freshness::MayBeStale, check_page).await?;
         for ((key, watched), result) in self.partitions.iter_mut().zip(results) {
             watched.next = watched.next.max(result.oldest_position);
             (watched.candidates, watched.backlogs) = (Candidates::default(), result.backlogs);
             report_deleted(&self.ctx, *key, &result.deleted);
+            for (reader, count) in &result.deleted {
+                self.unreported.deleted.count += count;
+                self.unreported.deleted.name(&name_of(reader));
+            }
         }
         self.report_at_risk();
         Some(())
@@ -228,14 +223,14 @@ impl UnreadWatch {
             .stats
             .sessions_at_risk
             .swap(count, Ordering::Relaxed);
-        if let Some(first) = at_risk.first().map(|it| it.client_id())
+        if let Some(first) = at_risk.first().map(|it| name_of(it))
             && count > before
             && self.risk_log.allows(runtime.mono())
         {
             runtime.mark("mqtt.unread-at-risk");
             warn!(
                 runtime,
-                client_id = first,
+                client_id = &*first,
                 sessions = count,
                 "the retention budget is about to delete unread messages of stored MQTT sessions, \
                  such as {first:?}: raise mqtt.retention.bytes to keep them"
@@ -251,11 +246,18 @@ impl Watched {
         let Some(replica) = broker.catalog().with_key(key).cloned() else {
             return;
         };
-        self.next = self.next.max(replica.offsets().start);
+        let local_start = replica.offsets().start;
+        self.next = self.next.max(broker.tiers().log_start(key, local_start));
         let segment_end = replica.with_log(|log| {
             log.local()
                 .segment_end(self.next.clamp(log.start(), log.end()))
         });
+        // A tier loses one chunk at a time.
+        let segment_end = if self.next < local_start {
+            self.inspect_before.min(local_start)
+        } else {
+            segment_end
+        };
         // A failed read is repeated at the next call.
         let Ok(records) = source::read(router, key, self.next, READ_BYTES, Duration::ZERO).await
         else {
@@ -285,23 +287,23 @@ impl Watched {
     async fn check(
         &self,
         key: TopicIdPartition,
-        sessions: &[Counted],
+        sessions: &[KnownReader],
         now: Duration,
         result: &mut Checked,
     ) {
         let matched = self
             .candidates
-            .matching(sessions.iter().flat_map(|it| it.readers(key)))
+            .matching(sessions.iter().flat_map(|it| readers(it, key)))
             .await;
         for session in sessions {
-            let Some(position) = session.readers(key).map(|it| it.start).min() else {
+            let Some(position) = readers(session, key).map(|it| it.start).min() else {
                 continue;
             };
             result.oldest_position = result.oldest_position.min(position);
             let id = &session.key;
             let mut backlogs = self.backlogs.get(id).cloned().unwrap_or_default();
             backlogs.retain(|it| position <= it.unread.last);
-            for (segment_end, unread) in matched.unread(session.readers(key)) {
+            for (segment_end, unread) in matched.unread(readers(session, key)) {
                 let must_merge =
                     backlogs.len() >= RANGES_MAX && result.backlogs.len() >= EXACT_SESSIONS_MAX;
                 match backlogs
@@ -316,10 +318,10 @@ impl Watched {
                     }),
                 }
             }
-            let is_offline = session.description.disconnected_ms.is_some();
+            backlogs.retain(|it| !result.copied.contains(&it.unread.last));
             let is_lost = |it: &mut Backlog| {
                 it.unread.last < result.log_start
-                    && (is_offline || now >= *it.deleted_at.get_or_insert(now) + SAVE_DELAY)
+                    && (session.is_offline || now >= *it.deleted_at.get_or_insert(now) + SAVE_DELAY)
             };
             for Backlog { unread, .. } in backlogs.extract_if(.., is_lost) {
                 // The session may have read a part of the segment since it was counted.
@@ -331,6 +333,19 @@ impl Watched {
             }
         }
     }
+}
+
+/// The subscriptions of `reader` with QoS 1 or 2, in `partition`.
+fn readers(reader: &KnownReader, partition: TopicIdPartition) -> impl Iterator<Item = Reader<'_>> {
+    let counted = reader
+        .subscriptions
+        .iter()
+        .filter(|it| it.awaits.acknowledged);
+    counted.map(move |it| Reader {
+        filter: &it.filter,
+        start: it.starts.of(partition),
+        excluded: it.no_local.then(|| reader.key.client_id()),
+    })
 }
 
 /// Counts and logs the unread messages that `partition` has lost, given by session.
@@ -348,7 +363,7 @@ fn report_deleted(
         deleted.values().sum(),
     );
     stats::add(&ctx.stats.unread_deleted, count);
-    let client_id = key.client_id();
+    let client_id = &*name_of(key);
     let (topic, partition) = (
         catalog.with_id(partition.topic).map_or("?", |it| &it.name),
         partition.partition,
@@ -360,6 +375,6 @@ fn report_deleted(
         client_id = client_id,
         sessions = deleted.len() as u64,
         "{topic}-{partition}: retention deleted {count} unread messages of stored MQTT sessions, \
-         {most} of them for {client_id:?}; raise mqtt.retention.bytes to keep messages longer"
+         {most} of them for {client_id:?}; raise the limit that you have set, or remove it"
     );
 }

@@ -1,0 +1,52 @@
+//! Ends a session without its client, for an operator or a limit.
+
+use std::time::Duration;
+
+use highwater_broker::access::Router;
+use highwater_runtime::task::timeout;
+use highwater_types::SessionKey;
+
+use super::registry::ClientRegistry;
+use super::takeover::{self, MissedClaims};
+use super::{SessionHandle, SessionStore};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The services that end a session on any broker.
+#[derive(Clone, Copy)]
+pub(crate) struct SessionDeletion<'a> {
+    pub(crate) store: &'a SessionStore,
+    pub(crate) registry: &'a ClientRegistry,
+    pub(crate) missed_claims: &'a MissedClaims,
+    pub(crate) router: &'a Router,
+}
+
+impl SessionDeletion<'_> {
+    /// Ends the session `key` as a clean start does: its connection is closed and its will is published.
+    /// After `None` it may have ended all the same.
+    pub(crate) async fn end(&self, key: &SessionKey) -> Option<()> {
+        let runtime = self.router.broker().runtime();
+        let end = async {
+            // A shared subscription has no connection. Its dispatcher is fenced at its next save.
+            let mut registration = None;
+            if key.internal_name().is_none() {
+                let (own, previous) = self.registry.register(key.clone(), runtime.wall_ms());
+                if let Some(ended) = previous {
+                    // The sender is never used: dropping it is the signal.
+                    let _ = ended.await;
+                }
+                takeover::claim(self.router, self.missed_claims, &own)
+                    .await
+                    .then_some(())?;
+                registration = Some(own);
+            }
+            let is_wanted = || registration.as_ref().is_none_or(|own| own.is_held());
+            let mut handle = SessionHandle::new(self.store, key.clone(), 0).await?;
+            handle
+                .acquire(self.router, (true, None), is_wanted)
+                .await
+                .ok()
+        };
+        timeout(runtime, TIMEOUT, end).await.flatten().map(drop)
+    }
+}
