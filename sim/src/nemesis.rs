@@ -242,7 +242,8 @@ fn end_pending_faults(run: &Run) {
         node.device().heal(run.plan.sync_mean);
         let disk = node.disk();
         disk.end_failures();
-        disk.set_faults(|faults| (faults.capacity, faults.volume_bytes) = (u64::MAX, None));
+        let volume = run.plan.volume_bytes();
+        disk.set_faults(|faults| (faults.capacity, faults.volume_bytes) = (u64::MAX, volume));
     }
 }
 

@@ -119,6 +119,10 @@ pub struct Plan {
     /// rack (KIP-392).
     #[serde(default)]
     pub racks: bool,
+    /// Whether the brokers get the plan's `mqtt.retention.bytes` from the size of their volumes, so that
+    /// it yields to known readers.
+    #[serde(default)]
+    pub default_budget: bool,
     /// The faults, in order of time.
     #[serde(skip)]
     pub steps: Vec<Step>,

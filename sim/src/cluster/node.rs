@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -114,6 +115,7 @@ impl Node {
             faults.write_back_permille = plan.write_back_permille;
             faults.tear.unit = plan.write_back_unit;
             faults.cache_reverts = plan.cache_reverts;
+            faults.volume_bytes = plan.volume_bytes();
             faults.phantom_sync = plan.mutant == Some(Mutant::NoFsync);
             faults.phantom_sync_dir = plan.mutant == Some(Mutant::NoDirSync);
             faults.silent_sync_failure = plan.mutant == Some(Mutant::IgnoreSyncError);
@@ -266,6 +268,13 @@ impl Node {
     pub fn health(&self) -> Option<Report> {
         let server = self.inner.server.lock().clone();
         server.map(|it| it.health())
+    }
+
+    /// The size of the copies of unread MQTT messages, if the broker leads their partition.
+    pub fn unread_kept_bytes(&self) -> u64 {
+        let server = self.inner.server.lock().clone();
+        let load = |it: Server| it.mqtt_stats().unread_kept_bytes.load(Ordering::Relaxed);
+        server.map_or(0, load)
     }
 
     /// The applied index and the metadata with which the last process ended. It may have acted on a

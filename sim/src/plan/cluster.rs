@@ -87,6 +87,7 @@ impl Plan {
         Self {
             seed,
             brokers: 1,
+            default_budget: false,
             timeouts: Timeouts {
                 session: Duration::from_millis(1_500),
                 heartbeat: Duration::from_millis(300),

@@ -47,7 +47,8 @@ impl Plan {
     /// The settings of the brokers, without the knobs.
     pub(crate) fn broker_settings(&self) -> impl Iterator<Item = (&'static str, String)> {
         let settings = self.settings.clone().into_iter();
-        settings.filter(|(name, _)| !name.starts_with(knobs::PREFIX))
+        let omitted = self.default_budget.then_some("mqtt.retention.bytes");
+        settings.filter(move |(name, _)| !name.starts_with(knobs::PREFIX) && Some(*name) != omitted)
     }
 
     /// The overrides of the engine's knobs, by their names in the engine.

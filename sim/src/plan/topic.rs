@@ -166,8 +166,14 @@ impl Plan {
             .flat_map(|(topic, plan)| plan.partitions_of(*topic))
     }
 
-    /// The value of `mqtt.retention.bytes`, if it is set.
+    /// The retention budget, if the plan has one.
     pub(crate) fn retention_budget(&self) -> Option<u64> {
         self.settings.get("mqtt.retention.bytes")?.parse().ok()
+    }
+
+    /// The size that every volume reports, if the retention budget follows from it.
+    pub(crate) fn volume_bytes(&self) -> Option<u64> {
+        let budget = self.retention_budget().filter(|_| self.default_budget);
+        budget.map(|bytes| 4 * bytes)
     }
 }

@@ -34,11 +34,13 @@ const LIMIT_SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// The reasons that need not end with the faults: some corruption cannot be repaired, and the
 /// others follow from the workload.
-const LASTING_REASONS: [&str; 4] = [
+const LASTING_REASONS: [&str; 6] = [
     "bridge_down",
     "corrupt_replicas",
     "mqtt_backlog_at_risk",
+    "mqtt_sessions_ended",
     "mqtt_topic_missing",
+    "mqtt_unread_deleted",
 ];
 
 /// Waits until no broker is fenced and every partition has a leader and a full ISR.
@@ -105,6 +107,7 @@ pub async fn await_health(run: &Run) -> Result<(), Failure> {
                 codes.iter().all(|code| match *code {
                     // A clock that has stepped ahead stays there.
                     "backup_overdue" | "clocks_differ" => run.plan.steps_clocks(),
+                    "retention_exceeds_disk" => run.plan.default_budget,
                     "retention_settings_differ" => run.plan.wrong_settings > 0,
                     "limit_reached" | "login_hook_failing" => may_show_limits,
                     "low_replication_factor" => {

@@ -7,6 +7,7 @@ pub(crate) mod clients;
 pub mod history;
 pub(crate) mod plan;
 pub(crate) mod session_plan;
+pub(crate) mod unread;
 pub(crate) mod watch;
 
 use std::ops::Range;

@@ -94,7 +94,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          offsets.topic.segment.bytes producer.id.expiration.ms quota.window.num
          replica.lag.time.max.ms sasl.initial.users super.users transaction.state.log.min.isr
          transaction.state.log.replication.factor transaction.state.log.segment.bytes
-         mqtt.retention.bytes
+         mqtt.retention.bytes mqtt.max.unread.bytes
          transactional.id.expiration.ms mqtt.shared.by.name.groups mqtt.bridges
          mqtt.max.keep.alive.seconds broker.drained mqtt.drain.clients.per.second
          mqtt.drain.will.grace.seconds mqtt.queue.qos0.messages",

@@ -1,6 +1,6 @@
 //! The retention budget in a run.
 //!
-//! If the plan sets `mqtt.retention.bytes`, `mqtt.messages` is created without `retention.bytes`.
+//! If the plan has `mqtt.retention.bytes`, `mqtt.messages` is created without `retention.bytes`.
 //! The topic's planned `retention_bytes` is then what each partition must keep, which
 //! `run/retention.rs` checks. This file checks the upper bound.
 

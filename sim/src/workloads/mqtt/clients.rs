@@ -53,6 +53,7 @@ pub(super) fn start(run: &Rc<Run>, plan: &MqttPlan) {
         history.clock_error = Duration::from_millis((behind_ms.max(0) + ahead_ms.max(0)) as u64);
         history.will_grace = Duration::from_secs(setting(&run.plan, mqtt::plan::WILL_GRACE));
         history.queues_qos0 = run.plan.enables(mqtt::plan::QUEUE_QOS0);
+        history.keeps_unread = mqtt::unread::keeps_unread(&run.plan);
         history.message_expiry_s = plan.message_expiry_s;
         history.has_routing_changes = plan.routing_pause_max.is_some();
         history.is_single_node = run.cluster.is_single_node();
@@ -138,6 +139,7 @@ pub(crate) async fn finish(run: &Rc<Run>) -> Result<(), Failure> {
     presence::finish(run).await?;
     session_list::await_expiry(run).await?;
     wait(&|| mqtt::budget::check(run)).await?;
+    wait(&|| mqtt::unread::check(run)).await?;
     let last_client_began = exec::now();
     MqttClient::spawn(run, "mqtt-last".to_owned(), last_client());
     let property = "MQTT progress: a new client can subscribe and publish after the faults end";

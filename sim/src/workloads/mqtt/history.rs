@@ -49,6 +49,12 @@ pub struct MqttHistory {
     pub will_grace: Duration,
     /// `mqtt.queue.qos0.messages`.
     pub queues_qos0: bool,
+    /// Whether retention deletes no message that a stored session, a shared subscription or a bridge
+    /// waits for.
+    pub keeps_unread: bool,
+    /// The client ids and shared subscriptions that `mqtt.max.unread.bytes` has ended, and when health
+    /// first named each. It may end them again.
+    pub ended_by_limit: BTreeMap<String, Duration>,
     /// The expiry interval of the messages that have one, in seconds.
     pub message_expiry_s: u32,
     /// An upper bound of the error with which the brokers' wall clocks measure an interval.
@@ -188,6 +194,19 @@ impl MqttHistory {
             .get(&message.partition)
             .map(|log| log.start_at(at));
         (message.committed).is_some_and(|(offset, _)| Some(offset) < start)
+    }
+
+    /// Whether `message` must outlive retention for a known reader whose subscription has `qos`.
+    pub fn is_kept(&self, message: &Message, qos: QoS) -> bool {
+        self.keeps_unread && qos.min(message.qos) > QoS::AtMostOnce
+    }
+
+    /// Whether `session` outlives all its connections, so that retention knows of it.
+    pub fn is_known_reader(&self, session: &Session) -> bool {
+        let mut connections = session.connections.iter().map(|it| &self.connections[*it]);
+        connections.all(|it| {
+            !it.expiry_min().is_zero() && !self.ended_by_limit.contains_key(&it.client_id)
+        })
     }
 
     /// Whether `message` may have expired at the time `at`, by the wall clock of some broker.

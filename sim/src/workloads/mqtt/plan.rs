@@ -310,6 +310,7 @@ impl WorkloadPlan for MqttPlan {
         if mqtt.routing_pause_max.is_none() && chance(rng, 150) {
             super::budget::add(plan, rng);
         }
+        super::unread::add(plan);
         Some(mqtt)
     }
 

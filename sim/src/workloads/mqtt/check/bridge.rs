@@ -121,7 +121,8 @@ pub fn check_caught_up(run: &Run, since: Duration) -> Result<(), Failure> {
                 && is_before(mqtt, message, other)
         });
         let at = passed.map_or(exec::now(), |it| it.at);
-        if !mqtt.is_deleted(message, at) && !mqtt.may_have_expired(message, at) {
+        let is_deleted = mqtt.is_deleted(message, at) && !mqtt.keeps_unread;
+        if !is_deleted && !mqtt.may_have_expired(message, at) {
             let what = format!("the remote broker lacked {message} at {at:.3?}");
             let failure = if passed.is_some() {
                 Failure::safety(GAPS, what).about(message)
@@ -144,6 +145,7 @@ fn first_arrivals(mqtt: &MqttHistory) -> BTreeMap<usize, usize> {
 }
 
 fn check_retained(mqtt: &MqttHistory, plan: BridgePlan) -> Result<(), Failure> {
+    let is_kept = |message: &Message| mqtt.keeps_unread && Some(message.sent) > mqtt.bridge.started;
     // Values that cross on one connection have no order.
     let is_checked = |name: &&str| {
         plan.remote_name(name).is_some() && !mqtt.bridge.retained_inbound.contains(name)
@@ -153,7 +155,9 @@ fn check_retained(mqtt: &MqttHistory, plan: BridgePlan) -> Result<(), Failure> {
         if let Some(newest) = newest_retained(mqtt, name)
             && remote.map_or(&[][..], |it| &it.payload[..]) != &newest.payload[..]
             && !mqtt.may_have_expired(newest, exec::now())
-            && !(newest.payload.is_empty() && mqtt.is_deleted(newest, exec::now()))
+            && !(newest.payload.is_empty()
+                && mqtt.is_deleted(newest, exec::now())
+                && !is_kept(newest))
         {
             let has = remote.map_or("nothing".to_owned(), ToString::to_string);
             let what = format!("the remote broker has {has} instead of {newest}");

@@ -269,16 +269,26 @@ impl<'a> Reader<'a> {
             .filter(|one| one.0 < offset)
         {
             let message = &self.history.mqtt().messages[*index];
-            if self.history.mqtt().is_exact(message)
-                && !self.must_cover(message, connection, at).is_empty()
-                && *skipped >= log_start
-                && !self.history.mqtt().may_have_expired(message, at)
-            {
-                return Err(message);
+            if self.history.mqtt().is_exact(message) {
+                let covering = self.must_cover(message, connection, at);
+                let is_kept = |index: &usize| *skipped >= log_start || self.waits(*index, message);
+                if covering.iter().any(is_kept)
+                    && !self.history.mqtt().may_have_expired(message, at)
+                {
+                    return Err(message);
+                }
             }
             self.next += 1;
         }
         Ok(())
+    }
+
+    /// Whether retention had to keep `message` for the subscription `index`.
+    fn waits(&self, index: usize, message: &Message) -> bool {
+        let (mqtt, subscription) = (self.history.mqtt(), &self.session.subscriptions[index]);
+        mqtt.is_known_reader(self.session)
+            && mqtt.is_kept(message, subscription.options.qos)
+            && (subscription.subscribe.acked).is_some_and(|acked| acked < message.sent)
     }
 
     /// An acknowledged message in a lost range that was sent after `since`, and that the subscriber lacks.

@@ -269,6 +269,8 @@ impl<'a> Model<'a> {
                 })
         } else {
             history.is_deleted(message, at)
+                && !(history.is_known_reader(self.session)
+                    && history.is_kept(message, delivery.qos))
         };
         is_gone || history.excuses_loss(message, self.exemptions)
     }

@@ -268,6 +268,15 @@ impl<'a> Group<'a> {
             .filter_map(|member| member.subscription.subscribe.acked)
             .min();
         let history = self.history;
+        let granted = self
+            .members
+            .iter()
+            .map(|it| it.subscription.options.qos)
+            .min();
+        let is_known = !history.mqtt().ended_by_limit.contains_key(self.filter);
+        let is_kept = move |message: &Message| {
+            is_known && granted.is_some_and(|qos| history.mqtt().is_kept(message, qos))
+        };
         let messages = history.mqtt().messages.iter().enumerate();
         let missing = messages.filter(move |(index, message)| {
             since.is_some_and(|since| since < message.sent)
@@ -275,7 +284,7 @@ impl<'a> Group<'a> {
                 && topic::matches(SHARED_TOPICS, message.topic)
                 && (self.receipts.get(index)).is_none_or(|all| all.iter().all(|one| one.is_open))
                 && history.mqtt().is_exact(message)
-                && !history.mqtt().is_deleted(message, exec::now())
+                && (!history.mqtt().is_deleted(message, exec::now()) || is_kept(message))
                 && !history.mqtt().may_have_expired(message, exec::now())
         });
         missing.map(|(_, message)| message)

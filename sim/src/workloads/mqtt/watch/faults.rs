@@ -34,6 +34,7 @@ struct State {
 
 /// Records the faults since the previous call in the history.
 pub fn observe(run: &Run) {
+    crate::workloads::mqtt::unread::observe(run);
     let state = &mut *run.state::<RefCell<State>>().borrow_mut();
     let now = exec::now();
     let time = state.observed.replace(now).unwrap_or(now)..now;

@@ -88,6 +88,8 @@ struct PastConnections<'a> {
     since: Duration,
     /// Those without a CONNACK that may have taken effect later.
     unanswered: Vec<&'a Connection>,
+    /// Whether health has named the client id as ended by `mqtt.max.unread.bytes`.
+    has_exceeded_limit: bool,
 }
 
 impl<'a> PastConnections<'a> {
@@ -99,10 +101,13 @@ impl<'a> PastConnections<'a> {
         let unanswered = others
             .filter(|one| history.may_connect_after(one, since))
             .collect();
+        let is_named =
+            |(_, one): (_, &Connection)| history.ended_by_limit.contains_key(&one.client_id);
         Self {
             previous,
             since,
             unanswered,
+            has_exceeded_limit: previous.is_some_and(is_named),
         }
     }
 
@@ -111,8 +116,8 @@ impl<'a> PastConnections<'a> {
             from.saturating_add(one.expiry_min()) <= at + DRIFT_MAX
         };
         let mut unanswered = self.unanswered.iter();
-        self.previous
-            .is_none_or(|(_, one)| expires(one, one.last_served()))
+        self.has_exceeded_limit
+            || (self.previous).is_none_or(|(_, one)| expires(one, one.last_served()))
             || unanswered.any(|one| one.clean_start || expires(one, one.opened.max(self.since)))
     }
 
