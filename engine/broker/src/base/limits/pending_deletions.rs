@@ -186,7 +186,7 @@ impl PendingDeletions {
             self.partitions
                 .lock()
                 .iter()
-                .map(|(key, it)| (*key, it.epoch)),
+                .map(|(key, pending)| (*key, pending.epoch)),
         );
         for (key, _) in known
             .into_iter()

@@ -158,13 +158,10 @@ impl Round<'_> {
     async fn list(&mut self) -> Option<Readers> {
         let mut ends =
             StartOffsets::from_iter(self.wanted.values().map(|it| (it.partition, it.end)));
-        let index = self.leader.index.lock();
         ends.raise(
-            index
-                .partitions()
+            (self.leader.index.lock().partitions())
                 .filter_map(|(key, it)| Some((key, it.blocks.last_key_value()?.0.plus(1)))),
         );
-        drop(index);
         let freshness = if self.wanted.is_empty() {
             Freshness::MayBeStale
         } else {
