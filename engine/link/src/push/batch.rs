@@ -18,6 +18,8 @@ pub(super) struct Batch {
     pub(super) is_uncertain: bool,
     /// Whether it is likely to be rejected, so that no batch is sent behind it.
     pub(super) is_suspect: bool,
+    /// Whether it is sent with the codec that makes it smallest.
+    pub(super) is_minimized: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -35,6 +37,7 @@ impl Batch {
             state: State::Unsent,
             sent_at: Duration::ZERO,
             is_uncertain: false,
+            is_minimized: false,
         }
     }
 

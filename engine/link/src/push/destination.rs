@@ -50,6 +50,7 @@ pub(super) struct Attempt {
     pub(super) producer: ProducerIdAndEpoch,
     pub(super) sequence: i32,
     pub(super) chunks: Vec<Chunk>,
+    pub(super) is_minimized: bool,
 }
 
 /// What the sender must apply to its other state, in this order.
@@ -193,6 +194,7 @@ impl Destination {
             producer: self.producer.expect("the caller has set a producer"),
             sequence,
             chunks: batch.chunks.clone(),
+            is_minimized: batch.is_minimized,
         })
     }
 
@@ -313,6 +315,13 @@ impl Destination {
     fn narrow(&mut self, reason: String, cause: Cause, now: Duration, effects: &mut Vec<Effect>) {
         self.recover();
         let oldest = &mut self.batches[0];
+        // An earlier attempt may have fitted with another codec, and the broker would not recognize the
+        // halves as repeats.
+        oldest.is_minimized = cause == Cause::Size && oldest.is_uncertain && !oldest.is_minimized;
+        if oldest.is_minimized {
+            oldest.is_suspect = true;
+            return effects.push(Effect::Mark("link.push-batch-minimized"));
+        }
         let record_count = oldest.record_count();
         if record_count == 1 {
             let pause = now.saturating_sub(oldest.sent_at) * REJECTED_RETRY_FACTOR;

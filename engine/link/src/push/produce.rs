@@ -32,26 +32,35 @@ pub(super) struct SentBatch {
     pub(super) topic: String,
     pub(super) attempt: u64,
     pub(super) wire_len: usize,
+    pub(super) is_minimized: bool,
 }
 
 /// Builds the request for `attempts`, each with the name of its remote topic. The records of the local
-/// topics in `renamed` get [`rename_publisher`].
+/// topics in `renamed` get [`rename_publisher`]. A minimized batch gets the best of `codecs`.
 pub(super) fn encode(
     attempts: Vec<(PartitionPair, String, Attempt)>,
     renamed: &BTreeSet<TopicId>,
     compressor: &mut Compressor,
+    codecs: &[Codec],
 ) -> (ProduceRequest, Vec<SentBatch>) {
     let mut topics = BTreeMap::<String, Vec<PartitionProduceData>>::new();
     let mut sent = Vec::new();
     let mut records = BytesMut::new();
     for (pair, topic, attempt) in attempts {
         let renames_publisher = renamed.contains(&pair.topic);
-        let wire = encode_batch(&attempt, renames_publisher, compressor, &mut records);
+        let mut encode_with = |compressor: &mut Compressor| {
+            encode_batch(&attempt, renames_publisher, compressor, &mut records)
+        };
+        let candidates = codecs.iter().filter(|_| attempt.is_minimized);
+        let candidates = candidates.map(|codec| encode_with(&mut Compressor::new(*codec, None)));
+        let smallest = candidates.min_by_key(Bytes::len);
+        let wire = smallest.unwrap_or_else(|| encode_with(compressor));
         sent.push(SentBatch {
             pair,
             topic: topic.clone(),
             attempt: attempt.id,
             wire_len: wire.len(),
+            is_minimized: attempt.is_minimized,
         });
         let data = PartitionProduceData::default()
             .with_index(pair.remote.cast_signed())

@@ -37,6 +37,8 @@ pub(super) struct Session {
     client: Option<Rc<Client>>,
     prefix: String,
     codec: Codec,
+    /// As far as is known.
+    accepted_codecs: &'static [Codec],
     /// The local topics whose records get [`super::headers::rename_publisher`].
     pub(super) renamed: BTreeSet<TopicId>,
     calls: FuturesUnordered<LocalBoxFuture<'static, Event>>,
@@ -99,6 +101,7 @@ impl Session {
             prefix,
             codec: Codec::from_wire(codec.into()).unwrap_or(Codec::None),
             renamed: BTreeSet::new(),
+            accepted_codecs: &Codec::ALL,
             calls: FuturesUnordered::new(),
             brokers: BTreeMap::new(),
             metadata: Call::new(),
@@ -267,7 +270,15 @@ impl Session {
         self.broker(id).pipeline.on_encoding(len, is_partial);
         self.refresh_if_old(sender, now);
         let (codec, renamed) = (self.codec, self.renamed.clone());
-        let encode = move || produce::encode(attempts, &renamed, &mut Compressor::new(codec, None));
+        let codecs = self.accepted_codecs;
+        let encode = move || {
+            produce::encode(
+                attempts,
+                &renamed,
+                &mut Compressor::new(codec, None),
+                codecs,
+            )
+        };
         let encoded = self.context.runtime().compute(encode);
         self.spawn(async move {
             let (encoded, batches) = encoded.await;
@@ -326,7 +337,11 @@ impl Session {
             let key = (batch.topic.as_str(), batch.pair.remote.cast_signed());
             let partition = partitions.get(&key).copied();
             if partition.is_some_and(produce::rejects_codec) {
-                self.replace_codec(request.codec);
+                // Only zstd is younger than the v2 batch format (KIP-110).
+                self.accepted_codecs = &Codec::ALL[..Codec::Zstd.wire() as usize];
+                if !batch.is_minimized {
+                    self.replace_codec(request.codec);
+                }
             }
             if partition.is_some_and(produce::rejects_publisher) {
                 self.renamed.insert(batch.pair.topic);

@@ -70,6 +70,19 @@ fn it_is_given_up_only_after_sequence_errors_that_outlast_a_failover() {
 }
 
 #[test]
+fn it_is_too_large_only_if_no_codec_makes_it_fit() {
+    let too_large = Outcome::Rejected {
+        reason: String::new(),
+        cause: Cause::Size,
+    };
+    let errors = [1, 2].map(|second| (second, too_large.clone()));
+    let mut destination = after(&errors[..1]);
+    let attempt = destination.next_attempt(9, usize::MAX, Duration::ZERO);
+    assert!(attempt.is_some_and(|attempt| attempt.is_minimized));
+    assert_eq!(kept(&after(&errors)), (false, false));
+}
+
+#[test]
 fn once_it_is_stored_its_producer_sends_no_other_batch() {
     let mut destination = after(&[]);
     destination.store("other").expect("it has a batch");
