@@ -112,6 +112,20 @@ impl LinkDefinition {
         )
     }
 
+    /// Whether this is a pull link whose topics lose only what the source's `retention.ms` and
+    /// `retention.bytes` have deleted. Equal limits would delete sooner here, because the segments differ.
+    #[must_use]
+    pub fn follows_source_retention(&self) -> bool {
+        matches!(
+            self.direction,
+            LinkDirection::Pull {
+                follows_settings: true,
+                follows_deletions: true,
+                ..
+            }
+        )
+    }
+
     /// Whether the link copies the topic `name`. The names of internal topics start with `__`, and no
     /// link copies those.
     #[must_use]

@@ -87,7 +87,9 @@ pub(super) fn run(command: &LinkCommand) -> Result<(), Failure> {
 impl EditArgs {
     /// Says what is abandoned, and removes the link if the user agrees. Returns false after a dry run.
     fn remove(&self, client: &mut Client, status: &LinkStatus) -> Result<bool, Failure> {
-        let is_accepted = self.loss.review(&loss::links::of_removal(status))?;
+        let mut losses = loss::links::of_promotion(client, status);
+        losses.extend(loss::links::of_removal(status));
+        let is_accepted = self.loss.review(&losses)?;
         if is_accepted {
             client.remove_link(&self.name)?;
         }

@@ -34,6 +34,20 @@ impl MetadataState {
         }
     }
 
+    /// Whether `retention.ms` and `retention.bytes` delete nothing from `topic` while it is mirrored.
+    #[must_use]
+    pub fn follows_source_retention(&self, topic: TopicId) -> bool {
+        let link = (self.links.mirror(topic)).and_then(|mirror| self.links.get(mirror.link));
+        link.is_some_and(|link| link.definition.follows_source_retention())
+    }
+
+    /// Whether a pull link would mirror a topic `name`. An empty topic of that name would block it.
+    #[must_use]
+    pub fn is_reserved_for_link(&self, name: &str) -> bool {
+        let mut definitions = self.links.iter().map(|link| &link.definition);
+        definitions.any(|link| !link.is_push() && link.selects_topic(name))
+    }
+
     /// Whether `new` may be stored for `link`: it is from the current leader of the partition, and is
     /// later than what that leader has stored.
     #[must_use]

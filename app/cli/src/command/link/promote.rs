@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use highwater_client::admin::loss;
 use highwater_client::kafka::{Client, ClientError, TIMEOUT};
 use highwater_protocol_admin::links::Promotion;
 
@@ -15,6 +16,7 @@ use crate::command::{output, terminal};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   highwater link promote old                      after the source's clients have stopped
+  highwater link promote old --dry-run            what retention will delete afterwards
   highwater link promote old --force --dry-run    what would be missing if the source is gone
   highwater link promote old --force
 
@@ -42,12 +44,6 @@ pub(in crate::command) struct PromoteArgs {
 
 pub(super) fn run(args: &PromoteArgs) -> Result<(), Failure> {
     let name = &args.edit.name;
-    if args.edit.loss.is_dry_run() && !args.force {
-        return Err(Failure::usage(
-            "--dry-run needs --force. Without --force, the command either loses nothing or changes \
-             nothing.",
-        ));
-    }
     let mut client = args.edit.bootstrap.connect()?;
     let status = super::existing(&mut client, name)?;
     if status.definition.is_push() {
@@ -56,7 +52,11 @@ pub(super) fn run(args: &PromoteArgs) -> Result<(), Failure> {
         )));
     }
     if !args.force {
-        return promote(&mut client, name);
+        let losses = loss::links::of_promotion(&mut client, &status);
+        if args.edit.loss.review(&losses)? {
+            promote(&mut client, name)?;
+        }
+        return Ok(());
     }
     if args.edit.remove(&mut client, &status)? {
         writeln!(

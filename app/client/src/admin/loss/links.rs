@@ -1,11 +1,14 @@
 //! The losses from removing or changing a link to another cluster.
 
+use std::collections::BTreeSet;
+
 use highwater_protocol_admin::link_summary::Subject;
 use highwater_protocol_admin::links::{LinkStatus, PartitionLinkStatus};
 use highwater_types::{LinkDefinition, LinkDirection};
 
-use super::count;
+use super::{count, retention};
 use crate::admin::links::{LinkView, seconds_text};
+use crate::kafka::Client;
 
 /// What is never copied if the link is removed now. The last line is the overall result.
 #[must_use]
@@ -29,6 +32,26 @@ pub fn of_removal(status: &LinkStatus) -> Vec<String> {
              them again, you must delete it here."
         )
     });
+    losses
+}
+
+/// What this cluster's retention deletes once the topics of `status` are no longer mirrored.
+pub fn of_promotion(client: &mut Client, status: &LinkStatus) -> Vec<String> {
+    if !status.definition.follows_source_retention() {
+        return Vec::new();
+    }
+    let topics = BTreeSet::from_iter(status.partitions().map(|partition| &partition.topic));
+    let losses = topics
+        .into_iter()
+        .flat_map(|topic| retention::of_own_limits(client, topic));
+    let mut losses = Vec::from_iter(losses);
+    if !losses.is_empty() {
+        losses.push(
+            "These limits apply here once the link has ended. To keep the records, first raise the \
+             limits at the source."
+                .to_owned(),
+        );
+    }
     losses
 }
 

@@ -138,6 +138,26 @@ pub fn of_writing(client: &mut Client, name: &str) -> Vec<String> {
     losses
 }
 
+/// What `retention.ms` and `retention.bytes` delete from the topic `name`, once they begin to apply.
+pub(super) fn of_own_limits(client: &mut Client, name: &str) -> Vec<String> {
+    let retention = match client.configs(ConfigResource::Topic(name)) {
+        Ok(configs) => Retention::new(&BrokerLevels::default(), &effective(&configs)),
+        Err(error) => return vec![format!("Retention may delete records of {name:?}: {error}")],
+    };
+    let has_expired =
+        retention.ms < u64::MAX && Records::of(client, name).older_than(retention.ms) != Some(0);
+    let causes = [
+        has_expired.then_some(Cause::Age(retention.ms)),
+        (retention.bytes < u64::MAX).then_some(Cause::Size(retention.bytes)),
+    ];
+    describe(
+        client,
+        name,
+        retention,
+        &Vec::from_iter(causes.into_iter().flatten()),
+    )
+}
+
 pub(super) fn of_topic(
     client: &mut Client,
     name: &str,
@@ -291,13 +311,18 @@ impl<'a> Records<'a> {
         Self { client, metadata }
     }
 
+    fn older_than(&mut self, ms: u64) -> Option<u64> {
+        let now_ms = jiff::Timestamp::now().as_millisecond();
+        self.before(OffsetSpec::AtTime(
+            now_ms.saturating_sub(ms.cast_signed()).max(0),
+        ))
+    }
+
     /// What `cause` does to the records; `None` if it deletes none.
     fn effect(&mut self, cause: Cause, before: Retention) -> Option<String> {
         Some(match cause {
             Cause::Age(ms) => {
-                let ms = ms.cast_signed();
-                let cutoff = jiff::Timestamp::now().as_millisecond().saturating_sub(ms);
-                let expired = records_text(self.before(OffsetSpec::AtTime(cutoff.max(0))));
+                let (expired, ms) = (records_text(self.older_than(ms)), ms.cast_signed());
                 format!(
                     "Retention deletes them at the age of {}, which is already reached by {expired}",
                     duration_text(ms)

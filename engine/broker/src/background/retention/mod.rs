@@ -75,11 +75,12 @@ pub(crate) fn snapshot(
     let (start, segments) = partition.with_log(|log| (log.start(), log.segments().collect()));
     let among_replicas = settings_among_replicas(ctx, key);
     let settings = among_replicas.as_ref().unwrap_or(settings);
+    let has_own_limits = !ctx.metadata.state().follows_source_retention(key.topic);
     Input {
         start,
         segments,
-        bytes_max: settings.retention_bytes,
-        age_limit: age_limit(ctx, key, settings),
+        bytes_max: settings.retention_bytes.filter(|_| has_own_limits),
+        age_limit: age_limit(ctx, key, settings).filter(|_| has_own_limits),
         needed_from: ctx.frontends.retention_limit(key),
         awaited: Awaited::of(ctx, key, partition.epoch(), settings),
         tier,

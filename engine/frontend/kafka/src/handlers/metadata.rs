@@ -235,6 +235,7 @@ async fn auto_create_missing(
             Some(_) => coming = true,
             None if name.as_str() == AUDIT_TOPIC => {}
             None if message_topics::includes(broker, name) => for_mqtt.push(name.as_str()),
+            None if state.is_reserved_for_link(name) => {}
             None if check_topic_name(name).is_ok() => missing.push(NewTopic {
                 creator: Some(access.identity.owner().clone()),
                 ..NewTopic::named(name)

@@ -270,8 +270,11 @@ impl<'a> Mirrored<'a> {
             );
             return Err(Failure::safety(COMPLETE, what));
         }
+        let has_own_retention = !plan.follows_settings
+            || !plan.follows_deletions
+            || self.pair.state().is_promoted.get();
         let start_max = match (
-            source.topic == SHORT && plan.retention.is_some(),
+            source.topic == SHORT && plan.retention.is_some() && has_own_retention,
             plan.follows_deletions,
         ) {
             (true, _) => i64::MAX,
