@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_kafka_client::{ClientError, Topic};
+use highwater_metadata::TopicSettings;
 use highwater_protocol_admin::links::LinkProblem;
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::{CreateTopicsRequest, InitProducerIdRequest, TopicName};
+use kafka_protocol::messages::create_topics_response::CreatableTopicConfigs;
+use kafka_protocol::messages::{
+    CreateTopicsRequest, CreateTopicsResponse, InitProducerIdRequest, TopicName,
+};
 use kafka_protocol::protocol::StrBytes;
 
 use super::produce::describe;
@@ -22,6 +26,69 @@ const MESSAGE_BYTES_DEFAULT: u64 = 1_048_588;
 /// Room for the headers that a link adds, and for a codec that expands a record.
 const ADDED_BYTES: u64 = 64 << 10;
 
+/// A topic setting with which a higher value keeps or accepts more records. `u64::MAX` is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Limit {
+    key: &'static str,
+    local: u64,
+    /// What to assume if the other cluster does not show its defaults.
+    kafka_default: u64,
+}
+
+impl Limit {
+    pub(super) fn all_of(settings: &TopicSettings) -> Vec<Self> {
+        const DAY_MS: u64 = 86_400_000;
+        // A site's own default says nothing about what a larger cluster should keep.
+        let retention_ms = (!settings.has_default_retention_ms).then(|| {
+            (
+                "retention.ms",
+                settings.retention_ms.unwrap_or(u64::MAX),
+                7 * DAY_MS,
+            )
+        });
+        // Kafka before 3.6 rejects the settings for timestamps, so they need its confirmation.
+        let others = [
+            ("delete.retention.ms", settings.delete_retention_ms, DAY_MS),
+            ("min.compaction.lag.ms", settings.compaction_lag_ms_min, 0),
+            (
+                "message.timestamp.after.max.ms",
+                settings.timestamp_after_max_ms,
+                u64::MAX,
+            ),
+            (
+                "message.timestamp.before.max.ms",
+                settings.timestamp_before_max_ms,
+                u64::MAX,
+            ),
+        ];
+        let all = retention_ms.into_iter().chain(others);
+        all.map(|(key, local, kafka_default)| Self {
+            key,
+            local,
+            kafka_default,
+        })
+        .collect()
+    }
+
+    /// Whether the remote topic would lose or reject more with the `defaults` of its cluster.
+    fn is_needed(&self, defaults: &[CreatableTopicConfigs]) -> bool {
+        let shown = defaults
+            .iter()
+            .find(|config| config.name.as_str() == self.key);
+        let remote = shown.and_then(|config| config.value.as_ref()?.parse::<i64>().ok());
+        let limit = |value: i64| u64::try_from(value).ok().filter(|_| value < i64::MAX);
+        let remote = remote.map_or(self.kafka_default, |value| limit(value).unwrap_or(u64::MAX));
+        self.local > remote
+    }
+
+    fn value(&self) -> String {
+        match i64::try_from(self.local) {
+            Err(_) if self.key == "retention.ms" => "-1".to_owned(),
+            value => value.unwrap_or(i64::MAX).to_string(),
+        }
+    }
+}
+
 /// A remote topic to be created like the local topic `id`.
 #[derive(Clone, Debug)]
 pub(super) struct NewTopic {
@@ -31,6 +98,7 @@ pub(super) struct NewTopic {
     pub(super) cleanup_policy: &'static str,
     /// The local `max.message.bytes`.
     pub(super) batch_bytes_max: u64,
+    pub(super) limits: Vec<Limit>,
 }
 
 impl NewTopic {
@@ -47,6 +115,11 @@ impl NewTopic {
         };
         let mut configs = vec![config("cleanup.policy", self.cleanup_policy.to_owned())];
         configs.extend(sets_size.then(|| config("max.message.bytes", size.to_string())));
+        configs.extend(
+            self.limits
+                .iter()
+                .map(|limit| config(limit.key, limit.value())),
+        );
         configs
     }
 }
@@ -101,7 +174,10 @@ pub(super) async fn create(
     view: &RemoteView,
     topics: &[NewTopic],
 ) -> BTreeMap<TopicId, LinkProblem> {
+    let mut topics = topics.to_vec();
+    let omitted = omit_needless_limits(view, &mut topics).await;
     let attempts = async {
+        omitted?;
         let rejected = request_creation(view, topics.iter().collect(), true).await?;
         if rejected.is_empty() {
             return Ok(rejected);
@@ -115,37 +191,63 @@ pub(super) async fn create(
         Err(error) if error.is_transient() => Vec::new(),
         Err(error) => Vec::from_iter(topics.iter().map(|topic| (topic, error.to_string()))),
     };
-    let names = Vec::from_iter(rejected.iter().map(|(topic, _)| topic.name.clone()));
+    // A topic that is created automatically gets the defaults.
+    let plain = rejected.iter().filter(|(topic, _)| topic.limits.is_empty());
+    let names = Vec::from_iter(plain.map(|(topic, _)| topic.name.clone()));
     if !names.is_empty() {
         // The next lookup shows the result.
         drop(remote.refresh(Some(&names), true).await);
     }
     let problems = rejected.into_iter().map(|(topic, reason)| {
+        let limits = topic
+            .limits
+            .iter()
+            .map(|limit| format!(", with {}={}", limit.key, limit.value()));
         let message = format!(
             "the topic {} does not exist in the other cluster, and the link cannot create it: \
-             {reason}. Create it there",
-            topic.name
+             {reason}. Create it there{}",
+            topic.name,
+            String::from_iter(limits)
         );
         (topic.id, LinkProblem::lasting(message))
     });
     problems.collect()
 }
 
-/// Returns the topics that the other cluster rejects for good, with the reasons.
-async fn request_creation<'a>(
+/// Keeps only the limits that exceed the other cluster's defaults, so that a link shortens none.
+async fn omit_needless_limits(
     view: &RemoteView,
-    topics: Vec<&'a NewTopic>,
-    sets_size: bool,
-) -> Result<Vec<(&'a NewTopic, String)>, ClientError> {
-    let creatable = topics.iter().map(|topic| {
-        CreatableTopic::default()
-            .with_name(TopicName(StrBytes::from_string(topic.name.clone())))
-            .with_num_partitions(topic.partition_count as i32)
-            .with_replication_factor(-1)
-            .with_configs(topic.configs(sets_size))
-    });
+    topics: &mut [NewTopic],
+) -> Result<(), ClientError> {
+    // The response to a dry run has the settings that the topic would get (KIP-525).
+    let probes = topics.iter().map(|topic| creatable(topic, Vec::new()));
+    let response = send_creation(view, probes.collect(), true).await?;
+    let results = response.topics.into_iter();
+    let mut defaults =
+        BTreeMap::from_iter(results.map(|result| (result.name.to_string(), result.configs)));
+    for topic in topics {
+        let defaults = defaults.remove(&topic.name).flatten().unwrap_or_default();
+        topic.limits.retain(|limit| limit.is_needed(&defaults));
+    }
+    Ok(())
+}
+
+fn creatable(topic: &NewTopic, configs: Vec<CreatableTopicConfig>) -> CreatableTopic {
+    CreatableTopic::default()
+        .with_name(TopicName(StrBytes::from_string(topic.name.clone())))
+        .with_num_partitions(topic.partition_count as i32)
+        .with_replication_factor(-1)
+        .with_configs(configs)
+}
+
+async fn send_creation(
+    view: &RemoteView,
+    topics: Vec<CreatableTopic>,
+    is_dry_run: bool,
+) -> Result<CreateTopicsResponse, ClientError> {
     let request = CreateTopicsRequest::default()
-        .with_topics(creatable.collect())
+        .with_topics(topics)
+        .with_validate_only(is_dry_run)
         .with_timeout_ms(CREATE_TIMEOUT.as_millis() as i32);
     let controller = view.cluster.controller;
     let connection = if view.cluster.brokers.contains_key(&controller) {
@@ -155,7 +257,19 @@ async fn request_creation<'a>(
     };
     // Version 4 allows the default replication factor (KIP-464).
     let version = connection.version::<CreateTopicsRequest>(4..=7)?;
-    let response = connection.send(&request, version, CREATE_TIMEOUT).await?;
+    connection.send(&request, version, CREATE_TIMEOUT).await
+}
+
+/// Returns the topics that the other cluster rejects for good, with the reasons.
+async fn request_creation<'a>(
+    view: &RemoteView,
+    topics: Vec<&'a NewTopic>,
+    sets_size: bool,
+) -> Result<Vec<(&'a NewTopic, String)>, ClientError> {
+    let requested = topics
+        .iter()
+        .map(|topic| creatable(topic, topic.configs(sets_size)));
+    let response = send_creation(view, requested.collect(), false).await?;
     let results = response.topics.iter();
     let results = BTreeMap::from_iter(results.map(|result| (result.name.as_str(), result)));
     let rejected = topics.into_iter().filter_map(|topic| {

@@ -6,11 +6,13 @@ use crate::state::{AlterConfigError, CreatePartitionsError, CreateTopicError};
 use crate::{MetadataState, NewTopic, Topic};
 
 /// The topic settings that a pull link copies. Replication and storage settings are this cluster's own.
-pub const FOLLOWED_SETTINGS: [&str; 12] = [
+pub const FOLLOWED_SETTINGS: [&str; 14] = [
     "cleanup.policy",
     "delete.retention.ms",
     "max.compaction.lag.ms",
     "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
     "message.timestamp.type",
     "min.cleanable.dirty.ratio",
     "min.compaction.lag.ms",

@@ -118,6 +118,7 @@ impl Session {
             name,
             partition_count: topic.partitions.len(),
             batch_bytes_max: settings.batch_bytes_max,
+            limits: admin::Limit::all_of(&settings),
             cleanup_policy: match (policy.compact, policy.delete) {
                 (true, true) => "compact,delete",
                 (true, false) => "compact",
