@@ -34,6 +34,8 @@ pub(super) struct Leader {
     lag: LagClock,
     /// Whether the lag lacks the time for which the records waited for earlier leaders.
     needs_initial_lag: bool,
+    /// The offset at which reads fail, and since when.
+    unreadable: Option<(Offset, Duration)>,
 }
 
 /// The progress of partitions, each with the epoch of its leader.
@@ -43,6 +45,11 @@ impl Leader {
     /// Whether the replica still leads in `epoch`, even if it is offline.
     pub(super) fn is_leading(&self) -> bool {
         self.replica.is_leader() && self.replica.epoch() == self.epoch
+    }
+
+    /// Whether no read at `offset` has succeeded for longer than a repair or a retry should take.
+    fn is_stuck_at(&self, offset: Offset, now: Duration) -> bool {
+        (self.unreadable).is_some_and(|(at, since)| at == offset && now - since >= UNREADABLE_MAX)
     }
 
     /// Whether it also serves reads.
@@ -203,6 +210,11 @@ impl Leaders {
             let problem = match (&source.stop, sender.problem(key)) {
                 (Some(stop), _) => Some(rejection(&self.context.name, topic, key.partition, stop)),
                 (None, Some(problem)) => Some(problem.clone()),
+                (None, None)
+                    if leader.is_stuck_at(source.cursor, now) && start <= source.cursor =>
+                {
+                    Some(unreadable(topic, key.partition, source.cursor))
+                }
                 (None, None) => (offsets.start..offsets.last_stable)
                     .contains(&source.cursor)
                     .then_some(WAITS_FOR_ROUTING)
@@ -225,6 +237,20 @@ impl Leaders {
         }
         statuses.sort_by(|status, other| status.topic.cmp(&other.topic));
         statuses
+    }
+
+    /// Records whether the read of `key` at `from` has failed although the replica serves reads.
+    pub(super) fn observe_read(
+        &mut self,
+        key: TopicIdPartition,
+        from: Offset,
+        has_failed: bool,
+        now: Duration,
+    ) {
+        if let Some(leader) = self.partitions.get_mut(&key) {
+            let earlier = leader.unreadable.filter(|(offset, _)| *offset == from);
+            leader.unreadable = has_failed.then(|| earlier.unwrap_or((from, now)));
+        }
     }
 
     /// Keeps the order of MQTT topic names that have moved within a topic (ADR 21): the records after
@@ -320,6 +346,7 @@ impl Leaders {
             stored,
             lag: LagClock::new(now, Duration::ZERO),
             needs_initial_lag: true,
+            unreadable: None,
         };
         self.partitions.insert(key, leader);
     }
@@ -334,8 +361,18 @@ impl Leaders {
     }
 }
 
+const UNREADABLE_MAX: Duration = Duration::from_secs(15);
+
 const WAITS_FOR_ROUTING: &str = "MQTT topic names have moved between partitions. Their later \
      messages wait until the other partitions have pushed the earlier ones";
+
+fn unreadable(topic: &str, partition: u32, offset: Offset) -> LinkProblem {
+    LinkProblem::lasting(format!(
+        "this cluster cannot read offset {offset}; the broker's log has the cause. The link continues \
+         once another replica or the object store has the records. If none has, give them up with \
+         `highwater topic delete-records {topic} --partition {partition} --before OFFSET`"
+    ))
+}
 
 fn rejection(link: &str, topic: &str, partition: u32, stop: &Stop) -> LinkProblem {
     let Stop { offset, reason, .. } = stop;

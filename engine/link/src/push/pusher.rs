@@ -275,6 +275,8 @@ impl Pusher {
     ) {
         // After a leader change, the records may be from another log.
         let is_readable = self.leaders.get(key).is_some_and(Leader::is_readable);
+        let has_failed = is_readable && result.is_none();
+        self.leaders.observe_read(key, plan.from, has_failed, now);
         let result = result.filter(|_| is_readable);
         let looped_count = result.as_ref().map_or(0, |result| result.looped_count);
         let timestamp = result.as_ref().and_then(|result| result.first_timestamp);

@@ -363,3 +363,91 @@ fn an_mqtt_topic_name_keeps_its_order_when_it_moves_to_an_added_partition() {
         }
     });
 }
+
+#[test]
+fn a_new_remote_topic_keeps_and_accepts_at_least_what_the_local_one_does() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let mut site = Node::start(&runtime, SITE, &[]).await;
+        let hub = Node::start(
+            &runtime.machine(HUB),
+            HUB,
+            &[("log.retention.hours", "720")],
+        )
+        .await;
+        let cases = [
+            ("retention.ms", "-1", true),
+            ("retention.ms", "864000000", false),
+            ("retention.ms", "8640000000", true),
+            ("delete.retention.ms", "864000000", true),
+            (
+                "message.timestamp.after.max.ms",
+                "9223372036854775807",
+                true,
+            ),
+        ];
+        for (index, (key, value, _)) in cases.into_iter().enumerate() {
+            let topic = format!("t{index}");
+            site.client.auto_create(&topic).await;
+            configure(&mut site.client, (TOPIC, &topic), key, Some(value)).await;
+            assert_eq!(
+                site.client
+                    .produce(&topic, &batch_of(&["a"]))
+                    .await
+                    .error_code,
+                0
+            );
+        }
+        site.push_to(HUB, 0).await;
+        site.settle().await;
+        let state = hub.broker.metadata().state();
+        for (index, (key, value, is_copied)) in cases.into_iter().enumerate() {
+            let configs = &state.topic(&format!("t{index}")).unwrap().configs;
+            assert_eq!(
+                configs.get(key).map(|it| &**it),
+                is_copied.then_some(value),
+                "{key}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_link_that_cannot_read_its_log_is_blocked_until_it_can() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let settings = [
+            ("remote.storage.url", "s3://bucket"),
+            ("log.retention.check.interval.ms", "1000"),
+        ];
+        let mut site = Node::start(&runtime, SITE, &settings).await;
+        let mut hub = Node::start(&runtime.machine(HUB), HUB, &[]).await;
+        site.client.auto_create("t").await;
+        for (key, value) in [
+            ("remote.storage.enable", "true"),
+            ("local.retention.ms", "1"),
+        ] {
+            configure(&mut site.client, (TOPIC, "t"), key, Some(value)).await;
+        }
+        site.produce(&["a"]).await;
+        runtime.sleep(Duration::from_secs(10)).await;
+        runtime.sim_objects().set_faults(|it| it.is_down = true);
+        site.push_to(HUB, 0).await;
+        runtime.sleep(Duration::from_secs(120)).await;
+        let problem = site
+            .settle()
+            .await
+            .partitions
+            .remove(0)
+            .problem
+            .expect("it is blocked");
+        assert!(
+            problem.needs_operator && problem.message.contains("offset 0"),
+            "{problem:?}"
+        );
+        runtime.sim_objects().set_faults(|it| it.is_down = false);
+        runtime.sleep(Duration::from_secs(60)).await;
+        assert_eq!(site.settle().await.partitions[0].problem, None);
+        assert_eq!(hub.values().await, ["a"]);
+    });
+}
