@@ -126,6 +126,9 @@ impl ReplicaState {
     fn clean_limits(&self, hold: CleaningHold) -> Option<CleanLimits> {
         self.log.config().compaction?;
         self.check_may_rewrite().ok()?;
+        if self.cleaning.is_suspended() {
+            return None;
+        }
         if self.log.producers().missing_from().is_some() {
             // A pass would remove the sequence numbers of the missing producers.
             return None;

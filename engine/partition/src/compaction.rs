@@ -36,13 +36,15 @@ pub(crate) struct Cleaning {
     followers: BTreeMap<BrokerId, Offset>,
     /// Shared with every [`CleaningPause`].
     pauses: Arc<()>,
+    /// Shared with every guard from [`Partition::suspend_cleaning`].
+    suspensions: Arc<()>,
     /// A corrupt segment can be replaced only along with the whole log: see `restart`.
     pub(crate) requests_restart: bool,
     /// The sealed segments below this offset are cleaned whatever their dirty ratio.
     pub(crate) requested_below: Offset,
 }
 
-/// While this guard lives, no tombstone or transaction marker is removed from the local replica.
+/// While this guard lives, the cleaning of the local replica is restricted.
 #[derive(Debug)]
 #[must_use = "cleaning resumes when the guard is dropped"]
 pub struct CleaningPause {
@@ -52,6 +54,10 @@ pub struct CleaningPause {
 impl Cleaning {
     pub(crate) fn is_paused(&self) -> bool {
         Arc::strong_count(&self.pauses) > 1
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        Arc::strong_count(&self.suspensions) > 1
     }
 
     /// Forgets what was reported in an earlier leader epoch.
@@ -69,6 +75,19 @@ impl Partition {
     pub fn pause_cleaning(&self) -> CleaningPause {
         let _shared = Arc::clone(&self.lock().cleaning.pauses);
         CleaningPause { _shared }
+    }
+
+    /// Starts no pass until the guard is dropped, so no record is removed in favour of one that is not
+    /// committed yet.
+    pub fn suspend_cleaning(&self) -> CleaningPause {
+        let _shared = Arc::clone(&self.lock().cleaning.suspensions);
+        CleaningPause { _shared }
+    }
+
+    /// Whether a guard from [`Partition::suspend_cleaning`] lives.
+    #[must_use]
+    pub fn is_cleaning_suspended(&self) -> bool {
+        self.lock().cleaning.is_suspended()
     }
 
     /// Reads about `max_bytes` of batches from `from` on for the repair of a compacted replica whose

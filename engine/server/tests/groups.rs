@@ -130,7 +130,7 @@ async fn commit(
 }
 
 /// Returns the error code (of the group or the partition) and the committed offset of partition 0.
-async fn committed(client: &mut KafkaClient, version: i16, topic: &str) -> (i16, i64) {
+pub async fn committed(client: &mut KafkaClient, version: i16, topic: &str) -> (i16, i64) {
     let request = if version >= 8 {
         let topic = OffsetFetchRequestTopics::default()
             .with_name(name(topic))

@@ -81,6 +81,8 @@ fn the_messages_of_level_3_have_their_golden_bytes() {
         exchange(health::AcknowledgeLosses {}, [reasons]),
         mqtt::queued().concat(),
         links::dropping(),
+        links::lost_offsets().concat(),
+        remote::common_cut().concat(),
     ]
     .concat();
     sample::check(&samples, "peer-level-3", ClusterLevel::UPTIME);

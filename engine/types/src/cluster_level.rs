@@ -26,6 +26,10 @@ impl ClusterLevel {
     pub const UPTIME: Self = Self(3);
     /// The level with the stored state and the requests for known readers (ADR 48).
     pub const KNOWN_READERS: Self = Self(3);
+    /// The level with the requests by which a backup ends all partitions between the same commits.
+    pub const COMMON_CUT: Self = Self(3);
+    /// The level with the setting and the requests by which a pull link follows deletions.
+    pub const MIRRORED_DELETIONS: Self = Self(3);
     /// The highest level of this release.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
     /// The next level, as the tests of rolling upgrades imagine it: it adds one group setting and

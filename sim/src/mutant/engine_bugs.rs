@@ -37,6 +37,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
     ("backup-skips-references", scenario!("remote/standalone-backup-across-failovers"),
         "A backup is complete without the check of its objects, and so without copies of the \
          tiered ones."),
+    ("backup-splits-transactions", scenario!("remote/backup-during-transactions"),
+        "A backup ends each partition at its own time, so it has parts of transactions."),
     ("boundary-ignored-by-catch-up", scenario!("mqtt/routing-changes"),
         "A lagging MQTT session reads past a routing boundary."),
     ("boundary-ignored-by-copier", scenario!("mqtt/routing-changes-ahead-of-retained"),

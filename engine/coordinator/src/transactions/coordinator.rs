@@ -10,6 +10,7 @@ use std::sync::Arc;
 use highwater_types::{Knob, Principal, ProducerId, ProducerIdAndEpoch, TopicIdPartition};
 
 use super::decision::{Decision, decide};
+use super::hold::Hold;
 use super::usage::{Charges, Tables};
 use super::{Granted, Request, TransactionError, TransactionMetadata, TransactionState, metadata};
 use crate::clock::CoordinatorClock;
@@ -42,6 +43,10 @@ pub enum Event {
     MarkerWritten(WriteMarker),
     /// Expire this id now, if it is still among [`TransactionCoordinator::evictable`].
     Evict(Arc<str>),
+    /// Begin no commit until the hold with this id is released, or for a few seconds.
+    HoldCommits(u64),
+    /// End the hold with this id.
+    ReleaseCommits(u64),
     /// An event that every coordinator receives.
     Signal(Signal),
 }
@@ -83,6 +88,7 @@ pub struct TransactionCoordinator {
     next_append: u64,
     usage: Tables,
     outcomes: Outcomes,
+    hold: Hold,
 }
 
 /// Counts transactions by their durable decision.
@@ -144,6 +150,14 @@ impl Machine for TransactionCoordinator {
                 self.advance(now, &id, effects);
             }
             Event::Evict(id) => self.evict(now, &id, effects),
+            Event::HoldCommits(id) => self.hold.begin(id, now.mono_ms),
+            Event::ReleaseCommits(id) => {
+                for delayed in self.hold.release(id) {
+                    if self.entries.contains_key(&delayed) {
+                        self.advance(now, &delayed, effects);
+                    }
+                }
+            }
             Event::MarkerWritten(marker) => self.marker_written(now, &marker, effects),
             Event::Signal(Signal::Durable(up_to)) => {
                 while let Some(write) = self.writes.first_entry().filter(|it| *it.key() <= up_to) {
@@ -181,6 +195,20 @@ impl TransactionCoordinator {
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &TransactionMetadata)> {
         let entries = self.entries.iter();
         entries.filter_map(|(id, entry)| Some((id, entry.state.as_ref()?)))
+    }
+
+    /// Whether no commit has begun since the hold `id` was requested.
+    #[must_use]
+    pub fn is_hold_intact(&self, id: u64) -> bool {
+        self.hold.is_intact(id)
+    }
+
+    /// Whether a commit has begun that lacks a marker. Takes time in proportion to the ids.
+    #[must_use]
+    pub fn is_committing(&self) -> bool {
+        let next = self.writes.values().filter_map(|write| write.next.as_ref());
+        let mut states = next.chain(self.iter().map(|(_, state)| state));
+        states.any(|state| state.state == TransactionState::PrepareCommit)
     }
 
     /// Adds the transactions that were decided since the last call to `sum`.
@@ -243,6 +271,7 @@ impl TransactionCoordinator {
         {
             self.act_on_deadline(now, id, &mut entry, effects);
         }
+        let mut held_until_ms = None;
         while !entry.is_writing
             && let Some((token, request, _)) = entry.waiting.front()
         {
@@ -254,6 +283,12 @@ impl TransactionCoordinator {
                     break;
                 }
                 Ok(Decision::Write(next)) => {
+                    if next.state == TransactionState::PrepareCommit
+                        && let Some(until_ms) = self.hold.delay(id, now.mono_ms)
+                    {
+                        held_until_ms = Some(until_ms);
+                        break;
+                    }
                     if let Err(exceeded) = self.usage.admit(entry.charge.as_ref(), id, &next) {
                         effects.push(Effect::Limited(exceeded));
                         effects.push(Effect::Respond(token, Err(TransactionError::LimitExceeded)));
@@ -276,6 +311,7 @@ impl TransactionCoordinator {
         let timer_ms = due_ms
             .into_iter()
             .chain(entry.waiting.front().map(|it| it.2))
+            .chain(held_until_ms)
             .min();
         if let Some(old_ms) = std::mem::replace(&mut entry.timer_ms, timer_ms) {
             self.timers.remove(&(old_ms, Arc::clone(id)));
@@ -326,6 +362,9 @@ impl TransactionCoordinator {
     ) {
         next.iter_mut()
             .for_each(|next| next.updated_ms = self.clock.timestamp(now));
+        if (next.as_ref()).is_some_and(|next| next.state == TransactionState::PrepareCommit) {
+            self.hold.on_commit();
+        }
         self.usage.update(&mut entry.charge, id, next.as_ref());
         let append = self.append(metadata::record(id, next.as_ref()), effects);
         let id = Arc::clone(id);
@@ -510,6 +549,7 @@ impl Loader<TransactionCoordinator> for Replay {
             next_append: 0,
             usage,
             outcomes: Outcomes::default(),
+            hold: Hold::default(),
         }
     }
 }

@@ -8,6 +8,7 @@
 
 mod coordinator;
 mod decision;
+mod hold;
 mod metadata;
 mod request;
 #[cfg(test)]

@@ -423,3 +423,38 @@ fn only_an_id_without_a_transaction_is_evicted_and_only_after_the_minimum_time()
         Err(TransactionError::UnknownProducer)
     );
 }
+
+#[test]
+fn a_hold_delays_a_commit_until_its_own_release_and_no_abort() {
+    let mut world = World::ongoing();
+    world.handle(Event::HoldCommits(1));
+    let commit = world.send(end(epoch(0), true, false));
+    world.handle(Event::ReleaseCommits(2));
+    assert_eq!(world.response(commit), None);
+    assert!(world.coordinator.is_hold_intact(1) && !world.coordinator.is_committing());
+    world.handle(Event::ReleaseCommits(1));
+    assert_eq!(world.response(commit), Some(Ok(epoch(0))));
+    assert!(world.coordinator.is_committing());
+    world.write_markers();
+    assert!(!world.coordinator.is_committing());
+
+    let mut world = World::ongoing();
+    world.handle(Event::HoldCommits(1));
+    assert_eq!(world.call(end(epoch(0), false, false)), Ok(epoch(0)));
+    assert!(world.coordinator.is_hold_intact(1));
+}
+
+#[test]
+fn a_hold_without_a_release_ends_and_a_commit_or_a_load_then_breaks_it() {
+    let mut world = World::ongoing();
+    world.handle(Event::HoldCommits(1));
+    world.pass(4_500);
+    let commit = world.send(end(epoch(0), true, false));
+    world.pass(500);
+    assert_eq!(world.response(commit), Some(Ok(epoch(0))));
+    world.handle(Event::HoldCommits(1));
+    assert!(!world.coordinator.is_hold_intact(1));
+    world.handle(Event::HoldCommits(2));
+    world.restart();
+    assert!(!world.coordinator.is_hold_intact(2));
+}

@@ -50,9 +50,9 @@ pub use rebalance::{
     PartitionMove, PlanRebalance, RebalancePlan, RebalanceStatus, StartRebalance,
 };
 pub use remote::{
-    BackupProgress, BackupStatus, CommitTier, CopyPartition, CopyStep, CreateBackup, Cut,
-    DeleteBackup, DescribeBackup, ListBackups, ReadProbe, RecordVerification, TakeOverStore,
-    VerifyBackup,
+    BackupProgress, BackupStatus, CommitHold, CommitTier, CopyPartition, CopyStep, CreateBackup,
+    Cut, DeleteBackup, DescribeBackup, HoldCommits, ListBackups, ReadProbe, RecordVerification,
+    ReleaseCommits, TakeOverStore, VerifyBackup,
 };
 pub use replication::{
     Chunk, CompactedRecords, FetchCompactedRecords, FetchRecords, PartitionFetchResponse,

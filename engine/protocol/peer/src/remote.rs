@@ -48,6 +48,13 @@ message! {
         pub verification: Verification,
     } -> ();
 
+    /// Makes a transaction coordinator begin no commit for a few seconds. It responds once all commits
+    /// that have begun have their markers. From level 3 on.
+    key 44, version 1: HoldCommits(pub CommitHold) -> ();
+
+    /// Ends the hold. The response is whether no commit has begun since it was requested.
+    key 45, version 1: ReleaseCommits(pub CommitHold) -> bool;
+
     /// Starts a backup, and returns its id. Returns `None` while another one is running.
     key 440, version 1: CreateBackup {
         /// Whether to copy everything again, instead of referring to the previous backup.
@@ -86,12 +93,31 @@ pub enum Cut {
     Pending(Offset),
     /// At this offset, or later if compaction has relied on later records.
     At(Offset),
+    /// In a request: take the cut now, and upload nothing yet. From level 3 on.
+    Now,
+    /// The response to [`Cut::Now`]. The copy ends later only if the log has changed too much meanwhile.
+    Exactly(Offset),
 }
 
 tagged!(Cut {
     0 Pending(offset),
     1 At(offset),
+    2 Now,
+    3 Exactly(offset),
 });
+
+encoded! {
+    /// One hold of the commits of one transaction coordinator.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct CommitHold {
+        /// A partition of `__transaction_state`.
+        pub partition: u32,
+        /// The epoch in which the receiver must lead it.
+        pub leader_epoch: LeaderEpoch,
+        /// A random number.
+        pub id: u64,
+    }
+}
 
 encoded! {
     /// The response to [`CopyPartition`].

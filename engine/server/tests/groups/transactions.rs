@@ -132,13 +132,17 @@ impl Producer {
 
 /// Reads the topic `t` as a `read_committed` consumer. Also returns whether a transaction is open.
 pub async fn read_committed(client: &mut KafkaClient) -> (Vec<String>, bool) {
+    read_committed_of(client, "t").await
+}
+
+pub async fn read_committed_of(client: &mut KafkaClient, topic: &str) -> (Vec<String>, bool) {
     let (mut values, mut from) = (Vec::new(), 0);
     loop {
         let partition = FetchPartition::default()
             .with_fetch_offset(from)
             .with_partition_max_bytes(1 << 20);
         let topic = FetchTopic::default()
-            .with_topic(name("t"))
+            .with_topic(name(topic))
             .with_partitions(vec![partition]);
         let request = FetchRequest::default()
             .with_isolation_level(1)

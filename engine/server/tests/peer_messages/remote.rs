@@ -78,3 +78,31 @@ fn status() -> BackupStatus {
         },
     }
 }
+
+pub(super) fn common_cut() -> Vec<Vec<Sample>> {
+    use highwater_protocol_peer::{CommitHold, HoldCommits, ReleaseCommits};
+    let leader_epoch = LeaderEpoch(4);
+    let hold = CommitHold {
+        partition: 3,
+        leader_epoch,
+        id: 5,
+    };
+    let copy = CopyPartition {
+        backup: 2,
+        partition: PARTITION,
+        leader_epoch,
+        copy: LogCopy::default(),
+        cut: Some(Cut::Now),
+    };
+    let step = CopyStep {
+        copy: LogCopy::default(),
+        cut: Cut::Exactly(Offset(4)),
+        uploaded_len: 0,
+        is_done: false,
+    };
+    vec![
+        exchange(HoldCommits(hold), [()]),
+        exchange(ReleaseCommits(hold), [true]),
+        exchange(copy, [step]),
+    ]
+}

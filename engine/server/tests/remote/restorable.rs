@@ -27,8 +27,8 @@ fn chunks(world: &World, parts: &[&str]) -> Vec<String> {
     urls
 }
 
-/// Restores the newest backup, and expects all records. A failed restore must have written nothing.
-async fn restore_from(world: &World, url: &str, key: Option<&str>) -> Result<(), String> {
+/// Restores the newest backup, and starts its broker. A failed restore must have written nothing.
+async fn restore_newest(world: &World, url: &str, key: Option<&str>) -> Result<TestBroker, String> {
     let store = |url: &str| ObjectsConfig {
         url: url.to_owned(),
         ..ObjectsConfig::default()
@@ -64,6 +64,12 @@ async fn restore_from(world: &World, url: &str, key: Option<&str>) -> Result<(),
         key.is_some()
     );
     assert!(chunks(world, &[url]).len() <= before);
+    Ok(broker)
+}
+
+/// Restores the newest backup, and expects all records.
+async fn restore_from(world: &World, url: &str, key: Option<&str>) -> Result<(), String> {
+    let broker = restore_newest(world, url, key).await?;
     let mut client = KafkaClient::connect(&world.runtime, &broker.kafka_address()).await;
     assert_eq!(
         client.read("t", 0).await,
@@ -319,5 +325,45 @@ fn objects_that_were_written_without_the_key_displace_no_backup() {
         objects.insert(&junk, "junk".into());
         world.pass(20).await;
         assert_eq!(ids(world).await, [3, 2000]);
+    });
+}
+
+#[test]
+fn a_restore_has_each_transaction_in_all_its_partitions_and_with_its_offset() {
+    use futures_util::future::join;
+
+    use crate::groups::transactions::{Producer, read_committed_of};
+    run(async |world| {
+        let topics = ["t", "u", "v", "w", "x", "y"];
+        for topic in topics {
+            world.create(topic, 1, "").await;
+        }
+        let mut producer = Producer::init(&world.runtime, &world.broker().kafka_address()).await;
+        let transfers = async {
+            for number in 1..=300 {
+                for topic in topics {
+                    assert_eq!(producer.produce(topic, "1").await, 0);
+                }
+                assert_eq!(producer.commit_offset(number).await, 0);
+                assert_eq!(producer.end(true).await, 0);
+                world.runtime.sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let backup = async {
+            world.pass(1).await;
+            back_up(world, false).await;
+        };
+        join(transfers, backup).await;
+        let restored = restore_newest(world, "s3://bucket", None).await.unwrap();
+        let mut client = KafkaClient::connect(&world.runtime, &restored.kafka_address()).await;
+        let mut counts = Vec::new();
+        for topic in topics {
+            counts.push(read_committed_of(&mut client, topic).await.0.len() as i64);
+        }
+        crate::groups::committed(&mut client, 7, "t").await;
+        world.settle().await;
+        let (_, offset) = crate::groups::committed(&mut client, 7, "t").await;
+        assert!((1..300).contains(&offset), "{offset}");
+        assert_eq!(counts, [offset; 6]);
     });
 }

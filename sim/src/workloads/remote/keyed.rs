@@ -1,5 +1,10 @@
 //! A backup has the committed records from before it began. Of a compacted topic it has at least the
-//! newest of each key, and no value that one of its tombstones has deleted.
+//! newest of each key, and no value that one of its tombstones has deleted. It has each transaction in all
+//! its partitions or in none.
+
+use std::collections::BTreeMap;
+
+use highwater_types::ClusterLevel;
 
 use super::backup::COMPLETE;
 use crate::history::Failure;
@@ -61,6 +66,46 @@ pub(crate) fn check(evidence: &CheckInput<'_>, backup: &Backup) -> Result<(), Fa
                     )
                     .about(partition.at(offset)));
             }
+        }
+    }
+    if evidence.plan.initial_level() >= ClusterLevel::COMMON_CUT {
+        check_transactions(evidence, &committed, backup)?;
+    }
+    Ok(())
+}
+
+/// Checks that no transaction has a record that a restore commits, and one that it aborts or lacks.
+fn check_transactions(
+    evidence: &CheckInput<'_>,
+    committed: &Committed<'_>,
+    backup: &Backup,
+) -> Result<(), Failure> {
+    let history = evidence.history.of::<KeyedHistory>();
+    // By transaction, the index of such a record.
+    let (mut restored, mut lost) = (BTreeMap::new(), BTreeMap::new());
+    let partitions = evidence.plan.keyed_partitions();
+    for (partition, copy) in partitions.filter_map(|it| Some((it, backup.copy_of(it)?))) {
+        let ((records, open), offsets) = (copy.records(), copy.offsets());
+        for (offset, index) in committed.between(partition, offsets.start, i64::MAX) {
+            let Some(transaction) = history.records[index].transaction else {
+                continue;
+            };
+            if records.contains_key(&offset) {
+                restored.insert(transaction, index);
+            } else if (offset >= offsets.end || open.contains_key(&offset))
+                && !committed.excuses_read(partition, offsets.end, backup.before.at)
+            {
+                lost.insert(transaction, (partition.at(offset), index));
+            }
+        }
+    }
+    for (transaction, (subject, index)) in lost {
+        if let Some(other) = restored.get(&transaction) {
+            let property =
+                "backup atomicity: it has a transaction in all its partitions or in none";
+            let (has, lacks) = (history.describe(*other), history.describe(index));
+            let what = format!("it has {has}, but not {lacks}");
+            return Err(backup.failure(property, what).about(subject));
         }
     }
     Ok(())

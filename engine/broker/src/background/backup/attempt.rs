@@ -1,10 +1,12 @@
 //! One controller's attempt at a backup.
 //!
 //! ```text
-//!  topics with positions --> all other topics --> metadata snapshot --> check --> contents
+//!  topics with positions --> all other topics --> common cut --> metadata snapshot --> check --> contents
 //! ```
 //! Each phase ends before the next begins, so no position is ahead of its data. If the check finds
 //! a damaged copy, all phases are repeated without it.
+
+mod common_cut;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -94,7 +96,6 @@ impl<'a> Attempt<'a> {
             Copies::from_iter(self.retry(async || self.previous().await).await?.partitions);
         for _ in 0..ROUNDS_MAX {
             copies = self.copy_all(copies).await?;
-            self.confirm_controller().await?;
             let state = ctx.metadata.state();
             copies.retain(|key, _| state.partition_by_id(*key).is_some());
             let damaged = ReferenceCheck::new(self).run(&copies).await?;
@@ -112,56 +113,85 @@ impl<'a> Attempt<'a> {
 
     /// Extends the `previous` copies, and adds those of the other partitions.
     async fn copy_all(&self, mut previous: Copies) -> Result<Copies, Stop> {
-        let ctx = self.ctx;
         let mut copies = Copies::new();
         self.backups.progress.lock().partitions_done = 0;
-        let phases = [Phase::Positions, Phase::Records, Phase::Queued];
-        plant!("backup-cuts-data-first" => let phases = [Phase::Records, Phase::Positions, Phase::Queued]);
+        let phases = [Phase::Positions, Phase::Records];
+        plant!("backup-cuts-data-first" => let phases = [Phase::Records, Phase::Positions]);
+        // Stale metadata could name a leader that lacks records from before a phase.
+        self.confirm_controller().await?;
         for phase in phases {
-            if phase == Phase::Queued && ctx.metadata.state().topic(QUEUED_TOPIC).is_none() {
-                break;
-            }
-            ctx.runtime.mark("backup.phase");
-            // Stale metadata could name a leader that lacks records from before this phase.
+            copies.extend(self.copy_phase(phase, &mut previous).await?);
             self.confirm_controller().await?;
-            let state = ctx.metadata.state();
-            // A restore aborts all transactions, so it needs no coordinator state.
-            let topics = Vec::from_iter(
-                state
-                    .topics()
-                    .filter(|topic| &*topic.name != TRANSACTIONS_TOPIC),
-            );
-            self.backups.progress.lock().partitions_total = topics
-                .iter()
-                .map(|topic| topic.partitions.len() as u64)
-                .sum();
-            let positions = Vec::from_iter(ctx.frontends.compacted_topics().chain([OFFSETS_TOPIC]));
-            let phase_of = |name: &str| match name {
-                QUEUED_TOPIC => Phase::Queued,
-                _ if positions.contains(&name) => Phase::Positions,
-                _ => Phase::Records,
-            };
-            let topics = topics
-                .into_iter()
-                .filter(|topic| phase_of(&topic.name) == phase);
-            let mut jobs = Vec::from_iter(topics.flat_map(|topic| keys_of(topic)).map(
-                |partition| Job {
-                    partition,
-                    copy: previous.remove(&partition).unwrap_or_default(),
-                    cut: Cell::new(None),
-                    is_done: false,
-                },
-            ));
-            let width = 2 * ctx.settings().remote.uploads_max * state.brokers().count().max(1);
-            // Every partition has its pending cut before the first one waits, so all wait for the
-            // same transactions.
-            for on_open in [OnOpenTransaction::Return, OnOpenTransaction::Wait] {
-                let steps = stream::iter(&mut jobs).map(|job| self.copy(job, on_open));
-                steps.buffer_unordered(width).try_collect::<()>().await?;
-            }
-            copies.extend(jobs.into_iter().map(|job| (job.partition, job.copy)));
+        }
+        if self.needs_common_cut() {
+            copies = self.copy_to_common_cut(copies).await?;
+            self.confirm_controller().await?;
+        }
+        if self.ctx.metadata.state().topic(QUEUED_TOPIC).is_some() {
+            copies.extend(self.copy_phase(Phase::Queued, &mut previous).await?);
+            self.confirm_controller().await?;
         }
         Ok(copies)
+    }
+
+    async fn copy_phase(&self, phase: Phase, previous: &mut Copies) -> Result<Copies, Stop> {
+        self.ctx.runtime.mark("backup.phase");
+        let state = self.ctx.metadata.state();
+        let copied = state
+            .topics()
+            .filter(|topic| self.phase_of(topic).is_some());
+        let total = copied.map(|topic| topic.partitions.len() as u64).sum();
+        self.backups.progress.lock().partitions_total = total;
+        let mut jobs = self.jobs_of(&state, phase, |key| previous.remove(&key));
+        // Every partition has its pending cut before the first one waits, so all wait for the same
+        // transactions.
+        for on_open in [OnOpenTransaction::Return, OnOpenTransaction::Wait] {
+            self.copy_each(&mut jobs, on_open).await?;
+        }
+        Ok(jobs
+            .into_iter()
+            .map(|job| (job.partition, job.copy))
+            .collect())
+    }
+
+    /// `None` if `topic` is not copied.
+    fn phase_of(&self, topic: &Topic) -> Option<Phase> {
+        let mut positions = self.ctx.frontends.compacted_topics().chain([OFFSETS_TOPIC]);
+        match &*topic.name {
+            // A restore aborts all transactions, so it needs no coordinator state.
+            TRANSACTIONS_TOPIC => None,
+            QUEUED_TOPIC => Some(Phase::Queued),
+            name if positions.any(|other| other == name) => Some(Phase::Positions),
+            _ => Some(Phase::Records),
+        }
+    }
+
+    /// A job for each partition of `phase`, which continues its `previous` copy.
+    fn jobs_of(
+        &self,
+        state: &MetadataState,
+        phase: Phase,
+        mut previous: impl FnMut(TopicIdPartition) -> Option<LogCopy>,
+    ) -> Vec<Job> {
+        let topics = state
+            .topics()
+            .filter(|topic| self.phase_of(topic) == Some(phase));
+        let jobs = topics
+            .flat_map(|topic| keys_of(topic))
+            .map(|partition| Job {
+                partition,
+                copy: previous(partition).unwrap_or_default(),
+                cut: Cell::new(None),
+                is_done: false,
+            });
+        jobs.collect()
+    }
+
+    async fn copy_each(&self, jobs: &mut [Job], on_open: OnOpenTransaction) -> Result<(), Stop> {
+        let broker_count = self.ctx.metadata.state().brokers().count().max(1);
+        let width = 2 * self.ctx.settings().remote.uploads_max * broker_count;
+        let steps = stream::iter(jobs).map(|job| self.copy(job, on_open));
+        steps.buffer_unordered(width).try_collect().await
     }
 
     async fn write_contents(
@@ -275,13 +305,14 @@ impl<'a> Attempt<'a> {
             let Some(step) = self
                 .retry(step)
                 .await?
-                .filter(|step| matches!(step.cut, Cut::At(_)))
+                .filter(|step| !matches!(step.cut, Cut::Pending(_)))
             else {
                 break;
             };
             let mut progress = self.backups.progress.lock();
             progress.uploaded_len += step.uploaded_len;
-            progress.partitions_done += u64::from(step.is_done);
+            let done_count = progress.partitions_done + u64::from(step.is_done);
+            progress.partitions_done = done_count.min(progress.partitions_total);
             *copy = step.copy;
             *is_done = step.is_done;
         }

@@ -26,7 +26,7 @@ pub(super) struct Copier {
     permits: Semaphore,
     /// The partitions that are being copied, each with the backup. The removal of a tombstone would
     /// make a copy start again.
-    pauses: Lock<BTreeMap<TopicIdPartition, (u64, CleaningPause)>>,
+    pauses: Lock<BTreeMap<TopicIdPartition, (u64, Vec<CleaningPause>)>>,
 }
 
 impl Copier {
@@ -71,10 +71,14 @@ impl Copier {
             .with_key(key)
             .cloned()
             .ok_or(OffsetError::NotLeader)?;
+        // Before the high watermark is read, so that no pass of the cleaner relies on later records.
+        let is_exact = matches!(known, Some(Cut::Now | Cut::Exactly(_)));
+        let suspension = is_exact.then(|| partition.suspend_cleaning());
         let committed = partition.leader_reader(Some(epoch)).watermarks()?.offsets;
         let cut = match known.unwrap_or(Cut::Pending(committed.high_watermark)) {
             Cut::Pending(offset) if committed.last_stable >= offset => committed.high_watermark,
-            Cut::At(offset) => offset,
+            Cut::Now => committed.high_watermark,
+            Cut::At(offset) | Cut::Exactly(offset) => offset,
             cut @ Cut::Pending(_) => {
                 return Ok(CopyStep {
                     copy,
@@ -84,25 +88,36 @@ impl Copier {
                 });
             }
         };
-        self.pauses
-            .lock()
-            .insert(key, (backup, partition.pause_cleaning()));
+        let pauses = suspension.into_iter().chain([partition.pause_cleaning()]);
+        self.pauses.lock().insert(key, (backup, pauses.collect()));
         plant!("backup-ignores-cleaner" => self.pauses.lock().clear());
-        let is_first = !matches!(known, Some(Cut::At(_)));
+        let is_first = !matches!(known, Some(Cut::At(_) | Cut::Exactly(_)));
         let (old_root, mut copy) = (
             copy.log.root,
             self.resume(&partition, copy, epoch, is_first)?,
         );
         let mut uploaded_len = 0;
+        let (response_cut, end) = if is_exact {
+            (Cut::Exactly(cut), cut)
+        } else {
+            (Cut::At(cut), committed.high_watermark)
+        };
+        if known == Some(Cut::Now) {
+            return Ok(CopyStep {
+                copy,
+                cut: response_cut,
+                uploaded_len,
+                is_done: false,
+            });
+        }
         let has_deleted_chunks = copy
             .log
             .oldest
             .is_some_and(|oldest| oldest.end <= copy.log.start);
         let extend = async {
             if !is_complete(&copy, cut) || has_deleted_chunks {
-                return self
-                    .extend(&partition, backup, &mut copy, committed.high_watermark)
-                    .await;
+                let end = end.max(copy.compaction.end().min(committed.high_watermark));
+                return self.extend(&partition, backup, &mut copy, end).await;
             }
             Ok(0)
         };
@@ -125,7 +140,7 @@ impl Copier {
         partition.leader_reader(Some(epoch)).check_epoch()?;
         Ok(CopyStep {
             copy,
-            cut: Cut::At(cut),
+            cut: response_cut,
             uploaded_len,
             is_done,
         })

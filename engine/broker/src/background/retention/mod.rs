@@ -280,7 +280,11 @@ impl Retention {
                     self.age_tiered(partition, settings, &mut input);
                     let plan = plan(&input);
                     self.ask_frontends(partition.key(), epoch, &input, &plan);
-                    self.delete(partition, epoch, &plan);
+                    // A backup that must end at its cut cannot use the later chunks of the tier.
+                    let is_cut = input.tier.is_some() && partition.is_cleaning_suspended();
+                    if is_urgent || !is_cut {
+                        self.delete(partition, epoch, &plan);
+                    }
                 }
                 if is_urgent || over_budget.is_some() || settings.tiering.is_some() {
                     partition.free_deleted_segments();

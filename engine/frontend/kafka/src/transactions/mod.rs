@@ -6,6 +6,7 @@
 //!  producer --EndTxn--> coordinator --WriteMarker--> each leader   (markers)
 //! ```
 
+mod hold;
 mod markers;
 mod quota;
 mod verification;
@@ -188,6 +189,7 @@ pub(crate) fn make_room(frontend: &KafkaFrontend, id: &str) {
 
 /// Adds the handlers of the requests between coordinators and partition leaders.
 pub(crate) fn add_handlers(frontend: &Arc<KafkaFrontend>, handlers: &mut Handlers) {
+    hold::add_handlers(frontend, handlers);
     handlers.add(frontend, async |frontend, _, it: VerifyTransaction| {
         let verdict = verification::handle(&frontend, &it.id, it.producer, it.add, it.partitions);
         verdict.await.map_err(PeerRejection::unavailable)
