@@ -13,7 +13,7 @@ use highwater_protocol_admin::links::{
 };
 use highwater_protocol_peer::{Handlers, PeerRejection, Request, Response};
 use highwater_runtime::task::timeout;
-use highwater_types::{Link, TopicIdPartition};
+use highwater_types::{Link, LinkDefinition, LinkDirection, TopicIdPartition};
 
 use crate::context::LinkContext;
 use crate::peer::{
@@ -123,6 +123,7 @@ impl Links {
         highwater_metadata::links::check_level(&request.definition, self.broker.level())
             .map_err(PeerRejection::impossible)?;
         check_definition(&request.definition).map_err(PeerRejection::impossible)?;
+        check_patterns(&request.definition)?;
         let dialer = Arc::clone(&self.dialer.lock());
         let client = remote::new_client(&self.broker, dialer, &self.memory, &request.definition);
         let probe = timeout(
@@ -218,6 +219,28 @@ impl Links {
                 PeerRejection::impossible(format!("there is no partition {topic}-{partition}"))
             })
     }
+}
+
+/// Rejects what MirrorMaker's users type for all names. A stored link may have such a pattern.
+fn check_patterns(definition: &LinkDefinition) -> Result<(), PeerRejection> {
+    let groups = match &definition.direction {
+        LinkDirection::Pull { groups, .. } => Some(("--groups", groups)),
+        LinkDirection::Push { .. } => None,
+    };
+    for (option, patterns) in groups.into_iter().chain([("--topics", &definition.topics)]) {
+        let is_regex = |pattern: &&str| {
+            [".*", ".+", "^.*"]
+                .iter()
+                .any(|all| pattern.starts_with(all))
+        };
+        if let Some(pattern) = patterns.including().find(is_regex) {
+            return Err(PeerRejection::impossible(format!(
+                "{option} takes no regular expression, so {pattern:?} does not mean any name. Write * \
+                 for any text"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Like [`commit_rejection`], but a [`LinkError`] is for the operator and is not retried.

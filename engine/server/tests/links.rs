@@ -48,12 +48,18 @@ impl World {
 
     /// Adds or replaces the link `old`, which mirrors `topics` and the groups `g*`.
     async fn add_link(&self, topics: &str) {
+        let added = self.put_link(topics, "g*").await;
+        assert_eq!(added.expect("the link is valid").failure, None);
+        self.settle().await;
+    }
+
+    async fn put_link(&self, topics: &str, groups: &str) -> Response<AddLink> {
         let definition = LinkDefinition {
             name: "old".to_owned(),
             bootstrap: vec![SOURCE.1.to_owned()],
             topics: NamePatterns::parse(topics),
             direction: LinkDirection::Pull {
-                groups: NamePatterns::parse("g*"),
+                groups: NamePatterns::parse(groups),
                 follows_settings: true,
                 follows_deletions: true,
             },
@@ -61,14 +67,11 @@ impl World {
             login: LinkLogin::default(),
         };
         let replaces = true;
-        let added = self
-            .admin(AddLink {
-                definition,
-                replaces,
-            })
-            .await;
-        assert_eq!(added.expect("the link is valid").failure, None);
-        self.settle().await;
+        self.admin(AddLink {
+            definition,
+            replaces,
+        })
+        .await
     }
 
     /// Waits for several rounds of the link.

@@ -15,7 +15,7 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
     (
         ClusterLevel::UPTIME,
         "0.3.0",
-        "Time in which the cluster did not run does not count for retention. Default limits keep what MQTT sessions and bridges wait for. Health reports backlogs on every broker, and losses until they are acknowledged.",
+        "Time in which the cluster did not run does not count for retention. Default limits keep what MQTT sessions and bridges wait for. Health reports backlogs on every broker, and losses until they are acknowledged. A backup has no partial transactions. A pull link removes the group offsets that its source has deleted.",
     ),
 ];
 

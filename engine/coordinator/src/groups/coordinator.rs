@@ -102,6 +102,9 @@ impl Machine for Coordinator {
                 self.commit(now, token, &commit, OffsetOrigin::Client, effects)
             }
             Event::CopyOffsets(token, copy) => self.copy_offsets(now, token, copy, effects),
+            Event::RemoveCopiedOffsets(token, delete) => {
+                self.remove_copied_offsets(now, token, delete, effects);
+            }
             Event::ReleaseOffsets(released) => self.release_offsets(now, &released, effects),
             Event::DeleteGroup(token, id) => self.delete_group(now, token, &id, effects),
             Event::DeleteOffsets(token, delete) => self.delete_offsets(now, token, delete, effects),

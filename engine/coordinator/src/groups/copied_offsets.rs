@@ -5,18 +5,19 @@
 //!  Client ------------------------------> Copied ------------------------------------------> Released
 //!    ^-------------- a commit --------------'  ^------------------- a copy ---------------------'
 //! ```
+//! Once the source confirms that it has no such offset, the link removes one that is not a client's.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_types::{Principal, TopicId};
+use highwater_types::{Principal, TopicId, TopicIdPartition};
 
 use crate::groups::group::Group;
 use crate::groups::pending::{Change, PendingLog};
 use crate::groups::step::Step;
 use crate::groups::{
-    Commit, CommitOffset, Committed, Coordinator, Effect, GroupError, Identity, Now, Response,
-    Token,
+    Commit, CommitOffset, Committed, Coordinator, DeleteOffsets, Effect, GroupError, Identity, Now,
+    Response, Token,
 };
 
 /// Who has written a committed offset.
@@ -52,6 +53,46 @@ impl Coordinator {
             copied.extend(offsets.map(|offset| (Arc::clone(id), offset.topic_id)));
         }
         copied
+    }
+
+    /// Each group with the partitions whose offsets a link has written. Visits all offsets.
+    pub fn linked_partitions(
+        &self,
+    ) -> impl Iterator<Item = (&Arc<str>, impl Iterator<Item = TopicIdPartition>)> {
+        self.groups.iter().map(|(id, group)| {
+            let offsets = group.offsets.values().flatten();
+            let linked = offsets.filter(|(_, offset)| offset.origin != OffsetOrigin::Client);
+            (
+                id,
+                linked.map(|(index, offset)| TopicIdPartition::new(offset.topic_id, *index)),
+            )
+        })
+    }
+
+    pub(crate) fn remove_copied_offsets(
+        &mut self,
+        now: Now,
+        token: Token,
+        mut delete: DeleteOffsets,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (groups, mut step) = self.split(now, effects);
+        let result = match groups.get_mut(&delete.group) {
+            // The tombstones would supersede a commit that is pending.
+            Some(group) if group.appends > 0 || !group.staged.is_empty() => {
+                Err(GroupError::NotWritten)
+            }
+            Some(group) if group.is_empty() && group.pending_members.is_empty() => {
+                delete.partitions.retain(|(topic, index)| {
+                    let offset = group.offsets.get(topic).and_then(|topic| topic.get(index));
+                    offset.is_some_and(|offset| offset.origin != OffsetOrigin::Client)
+                });
+                return group.delete_offsets(&mut step, token, delete);
+            }
+            // As with a copy, the offsets of a group with members are left as they are.
+            _ => Ok(Vec::new()),
+        };
+        step.respond(token, Response::DeleteOffsets(result));
     }
 
     pub(crate) fn copy_offsets(

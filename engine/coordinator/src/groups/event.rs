@@ -40,6 +40,8 @@ pub enum Event {
     CopyOffsets(Token, CopyOffsets),
     /// No link copies the offsets of these groups in these topics, so their retention period begins.
     ReleaseOffsets(BTreeSet<(Arc<str>, TopicId)>),
+    /// Deletes those of these offsets that a link has written.
+    RemoveCopiedOffsets(Token, DeleteOffsets),
     /// DeleteGroups: deletes one group and its offsets.
     DeleteGroup(Token, Arc<str>),
     /// OffsetDelete: deletes some of a group's offsets.

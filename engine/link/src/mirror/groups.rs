@@ -14,6 +14,7 @@ use highwater_protocol_peer::{
 };
 use highwater_types::{Link, LinkDirection, NamePatterns, TopicIdPartition, plant};
 
+use super::lost_offsets::{self, Source};
 use super::mirrored_topics::MirroredTopics;
 use super::partitions::{Verified, verify};
 use super::source::shown;
@@ -94,7 +95,9 @@ async fn copy_selected(
     let start = context.runtime().mono();
     let mirrored = MirroredTopics::of(&context.broker.metadata().state(), context.id);
     let read = read_selected(context, &view, &mirrored, false).await;
-    let verified = verify_partitions(context, remote, &mirrored, &read).await?;
+    let groups = read.groups.values().flatten();
+    let wanted = groups.flat_map(|group| group.offsets.keys().copied());
+    let verified = verify_partitions(context, remote, &mirrored, wanted.collect()).await?;
 
     let (mut problems, mut copies) = (BTreeMap::new(), Vec::new());
     for (name, group) in &read.groups {
@@ -111,6 +114,14 @@ async fn copy_selected(
         copies.push(offsets);
     }
     let outcomes = store(context, round, copies, read.failure.is_none()).await;
+    let source = Source {
+        remote,
+        view: &view,
+        mirrored: &mirrored,
+        groups: &read,
+    };
+    // The next round repeats it, and a promotion waits for it.
+    let _ = Box::pin(lost_offsets::remove(context, &source, round)).await;
 
     let mut known = context.mirror.groups.lock();
     known.retain(|name, _| problems.contains_key(name));
@@ -123,16 +134,14 @@ async fn copy_selected(
     Ok(read.failure.clone())
 }
 
-/// Verifies the partitions in which `read` has offsets. That must follow the read, which may have been
-/// from a log that has just been truncated or created again.
-async fn verify_partitions(
+/// Verifies the partitions `wanted`. That must follow the read of their offsets, which may have been from
+/// a log that has just been truncated or created again.
+pub(super) async fn verify_partitions(
     context: &LinkContext,
     remote: &Remote,
     mirrored: &MirroredTopics,
-    read: &SourceGroups,
+    wanted: BTreeSet<TopicIdPartition>,
 ) -> Result<Verified, RemoteError> {
-    let groups = read.groups.values().flatten();
-    let wanted = BTreeSet::from_iter(groups.flat_map(|group| group.offsets.keys().copied()));
     if wanted.is_empty() {
         return Ok(Verified::new());
     }

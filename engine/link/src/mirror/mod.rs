@@ -10,6 +10,7 @@
 
 mod findings;
 mod groups;
+mod lost_offsets;
 mod mirrored_topics;
 mod obstacles;
 mod partitions;

@@ -24,11 +24,14 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
 use super::findings::Findings;
 use super::groups::{self, outcome_problem, patterns, read_selected};
+use super::lost_offsets::{self, Source};
 use super::mirrored_topics::{MirroredTopics, TopicFault, keys_of, pull_progress, source_topic};
 use super::next_round;
-use super::obstacles::{Obstacle, SourceEnds, check_group, check_partition, is_outdated_by};
+use super::obstacles::{
+    Obstacle, SourceEnds, check_group, check_partition, is_outdated_by, unused_pattern,
+};
 use super::partitions::{PartitionFault, Verified, verify};
-use super::source::{call, wire};
+use super::source::{call, shown, wire};
 use super::source_groups::{GroupFault, GroupQuery, SourceGroups};
 use super::source_logs::{ByPartition, Watermark, source_partitions, watermarks};
 use super::topics::{self, Problems, has_wildcards};
@@ -134,7 +137,7 @@ impl Attempt<'_> {
         let partitions = source_partitions(&before.mirrored, &before.view.cluster);
         let ends = watermarks(&before.view.client, &partitions, Watermark::High).await;
         let runtime = self.context.runtime();
-        let unselected = timeout(runtime, QUIET_PERIOD, self.note_unselected(&before));
+        let unselected = timeout(runtime, QUIET_PERIOD, self.check_unselected(&before));
         join(runtime.sleep(QUIET_PERIOD), unselected).await;
 
         let after = self.snapshot().await?;
@@ -144,6 +147,7 @@ impl Attempt<'_> {
         self.check_brokers(&after).await;
         self.conclude()?;
         let group_count = self.store_offsets(round, &after, &verified).await;
+        self.remove_lost_offsets(round, &after).await;
         self.conclude()?;
         Ok((after, group_count))
     }
@@ -180,7 +184,8 @@ impl Attempt<'_> {
         })
     }
 
-    async fn note_unselected(&mut self, snapshot: &Snapshot) {
+    /// Groups may be left out on purpose, but a pattern that selects none was meant for some of them.
+    async fn check_unselected(&mut self, snapshot: &Snapshot) {
         let Snapshot { view, mirrored, .. } = snapshot;
         let query = GroupQuery {
             selects: &|name| !patterns(&view.link).matches(name),
@@ -188,12 +193,20 @@ impl Attempt<'_> {
             is_final: false,
         };
         let read = SourceGroups::read(view, mirrored, &query, &self.context.memory).await;
+        let mut omitted = None;
         for (name, group) in &read.groups {
             if group.as_ref().is_ok_and(|group| !group.offsets.is_empty()) {
                 let note = "the group has offsets in these topics at the source, which were not \
                             copied because --groups does not select it";
                 self.notes.add(name, note);
+                omitted.get_or_insert(name);
             }
+        }
+        if let Some((omitted, selected)) = omitted.zip(snapshot.groups.as_ref())
+            && let Some(pattern) = unused_pattern(patterns(&view.link), &selected.groups)
+        {
+            let (pattern, omitted) = (shown(pattern), shown(omitted));
+            self.reject("the link", &Obstacle::UnusedPattern { pattern, omitted });
         }
     }
 
@@ -341,6 +354,23 @@ impl Attempt<'_> {
                     &Obstacle::Unavailable(why),
                 );
             }
+        }
+    }
+
+    async fn remove_lost_offsets(&mut self, round: CopyRound, snapshot: &Snapshot) {
+        let Some(groups) = &snapshot.groups else {
+            return;
+        };
+        let source = Source {
+            remote: &self.remote,
+            view: &snapshot.view,
+            mirrored: &snapshot.mirrored,
+            groups,
+        };
+        if let Err(error) = Box::pin(lost_offsets::remove(self.context, &source, round)).await {
+            let why =
+                format!("the offsets that the source has deleted cannot be removed now: {error}");
+            self.reject("the link", &Obstacle::Unavailable(why));
         }
     }
 

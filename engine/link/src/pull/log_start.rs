@@ -15,6 +15,30 @@ use crate::context::COMMIT_TIMEOUT;
 /// How many partitions wait for their disk or the controller at once.
 const CONCURRENT_MAX: usize = 16;
 
+/// Delays the deletions of a source, so that an operator can notice a mistake. A new leader starts anew.
+#[derive(Debug, Default)]
+pub(super) struct DelayedDeletions {
+    due: Offset,
+    /// The next log start offset, and the monotonic time at which it was seen.
+    waiting: Option<(Offset, Duration)>,
+}
+
+impl DelayedDeletions {
+    /// The offset below which the source, whose log starts at `start`, has had nothing for `delay`.
+    fn due(&mut self, start: Offset, now: Duration, delay: Duration) -> Offset {
+        // A source that has lost a deletion gets the whole delay for the next one.
+        self.due = self.due.min(start);
+        self.waiting.take_if(|(offset, _)| *offset > start);
+        if start > self.due {
+            let (offset, since) = *self.waiting.get_or_insert((start, now));
+            if now - since >= delay {
+                (self.due, self.waiting) = (offset, None);
+            }
+        }
+        self.due
+    }
+}
+
 /// Advances the log start offsets once a second, which bounds the fsyncs for that. It also estimates the
 /// lag of new leaders, the other work of a pull link that may wait for the disk.
 pub(super) async fn run(pull: &Pull) {
@@ -49,9 +73,16 @@ fn next_start(pull: &Pull, partition: &PulledPartition, follows_deletions: bool)
     let (broker, replica, state) = (
         &pull.context.broker,
         &partition.replica,
-        partition.state.borrow(),
+        &mut *partition.state.borrow_mut(),
     );
-    let wanted = state.cursor.wanted_start(follows_deletions);
+    let delay = if broker.disk_space().is_short() {
+        Duration::ZERO
+    } else {
+        Duration::from_millis(broker.settings().link_deletion_delay_ms)
+    };
+    let source_start = state.cursor.wanted_start(follows_deletions);
+    let due = (state.deletions).due(source_start, pull.runtime().mono(), delay);
+    let wanted = due.max(state.cursor.wanted_start(false));
     if wanted == Offset::ZERO || state.is_retired {
         return None;
     }
@@ -82,5 +113,30 @@ async fn delete_before(pull: &Pull, partition: &PulledPartition, start: Offset) 
         .await
     {
         let _ = replica.delete_records(to, Duration::ZERO).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deletion_is_due_after_the_delay_and_within_twice_that() {
+        let mut deletions = DelayedDeletions::default();
+        let steps = [
+            (0, 0),
+            (5, 100),
+            (7, 109),
+            (7, 110),
+            (7, 111),
+            (9, 121),
+            (3, 122),
+            (9, 123),
+        ];
+        let due = steps.map(|(start, at)| {
+            let (now, delay) = (Duration::from_secs(at), Duration::from_secs(10));
+            deletions.due(Offset(start), now, delay).0
+        });
+        assert_eq!(due, [0, 0, 0, 5, 5, 7, 3, 3]);
     }
 }

@@ -14,6 +14,7 @@ use highwater_types::{EpochEnd, LeaderEpoch, LinkProgress, Offset, TopicIdPartit
 
 use super::cursor::{Cursor, Query, SourceLeader};
 use super::fetcher::{FETCH_WAIT, ResponseMemory};
+use super::log_start::DelayedDeletions;
 use super::problems;
 use crate::context::LedPartition;
 use crate::lag::LagClock;
@@ -30,6 +31,7 @@ pub(super) struct PulledPartition {
 
 pub(super) struct State {
     pub(super) cursor: Cursor,
+    pub(super) deletions: DelayedDeletions,
     /// The offsets that the cursor has accepted, in order. Only the appender removes any.
     pub(super) queue: VecDeque<Queued>,
     /// Whether the appender has this partition in one of its lists.
@@ -79,6 +81,7 @@ impl PulledPartition {
         let state = State {
             cursor: Cursor::new(led.epoch, end, stored),
             queue: VecDeque::new(),
+            deletions: DelayedDeletions::default(),
             is_listed: false,
             blocked: None,
             is_retired: false,

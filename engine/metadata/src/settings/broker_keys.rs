@@ -163,6 +163,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         Some("300"),
         "How often the preferred leader check of `auto.leader.rebalance.enable` runs.",
     ),
+    key("link.deletion.delay.ms", long(0), Some("3600000"), "For at least how long a mirrored topic keeps the records that its source has deleted, so that you can notice a mistake there. They are deleted within twice this time, and at once if the disk is nearly full.").level_of(|_| highwater_types::ClusterLevel::MIRRORED_DELETIONS),
     key(
         "listeners",
         Kind::Listeners,

@@ -262,6 +262,8 @@ pub struct BrokerSettings {
     pub remote: super::RemoteSettings,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: u64,
+    /// `link.deletion.delay.ms`.
+    pub link_deletion_delay_ms: u64,
     /// `producer.eviction.min.idle.ms`.
     pub producer_eviction_idle_ms_min: u64,
     /// `socket.request.max.bytes`.
@@ -558,6 +560,7 @@ impl Layers<'_> {
             slow_disk_latency_ms: count("broker.slow.disk.latency.ms"),
             slow_disk_timeout_ms: count("broker.slow.disk.timeout.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
+            link_deletion_delay_ms: count("link.deletion.delay.ms"),
             producer_eviction_idle_ms_min: count("producer.eviction.min.idle.ms"),
             request_bytes_max: count("socket.request.max.bytes"),
             queued_request_bytes_max: match self.number("queued.max.request.bytes") {

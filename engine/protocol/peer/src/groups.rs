@@ -26,6 +26,40 @@ message! {
         /// offsets of other groups then begins.
         pub is_complete: bool,
     } -> Vec<CopyOutcome>;
+
+    /// Asks a group coordinator for the offsets that a link has written. From level 3 on.
+    key 52, version 1: ListCopiedOffsets {
+        /// The link.
+        pub link: LinkId,
+        /// A partition of `__consumer_offsets`.
+        pub partition: u32,
+    } -> Vec<GroupPartitions>;
+
+    /// Asks a group coordinator to delete offsets that the source of a link has lost, unless a client has
+    /// committed them here. It responds once that is durable. From level 3 on.
+    key 53, version 1: RemoveCopiedOffsets {
+        /// The link.
+        pub link: LinkId,
+        /// As in [`CopyGroupOffsets`].
+        pub round: CopyRound,
+        /// The groups' partition of `__consumer_offsets`.
+        pub partition: u32,
+        /// The receiver must lead it in this epoch.
+        pub leader_epoch: LeaderEpoch,
+        /// The offsets.
+        pub groups: Vec<GroupPartitions>,
+    } -> ();
+}
+
+encoded! {
+    /// The mirrored partitions in which a group has offsets.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct GroupPartitions {
+        /// The group id.
+        pub group: String,
+        /// The local partitions.
+        pub partitions: Vec<TopicIdPartition>,
+    }
 }
 
 encoded! {

@@ -37,7 +37,10 @@ pub use frame::{
     EncodedFrame, Frame, FrameTooLarge, Notice, PEER_FRAME_BYTES_MAX, PEER_LEN_BYTES, Route,
     peer_frame_len,
 };
-pub use groups::{CopyGroupOffsets, CopyOutcome, CopyRound, CreateOffsetsTopic, GroupOffsets};
+pub use groups::{
+    CopyGroupOffsets, CopyOutcome, CopyRound, CreateOffsetsTopic, GroupOffsets, GroupPartitions,
+    ListCopiedOffsets, RemoveCopiedOffsets,
+};
 pub use handlers::{Caller, Handlers, Pending};
 pub use hello::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 pub use highwater_codec::{BadReason, DecodeError, Field, Input, Output, encoded, tagged};

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use highwater_metadata::Topic;
 use highwater_protocol_admin::links::{Promotion, RemoveLink};
 use highwater_protocol_mqtt::{Packet, Publish, Sender, Version};
-use highwater_testbed::{MqttClient, TestRuntime, message};
+use highwater_testbed::{MqttClient, TestCluster, TestRuntime, message};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::leave_group_request::LeaveGroupRequest;
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, DeleteTopicsRequest, FindCoordinatorRequest, GroupId,
-    OffsetFetchRequest,
+    CreatePartitionsRequest, DeleteGroupsRequest, DeleteTopicsRequest, FindCoordinatorRequest,
+    GroupId, OffsetFetchRequest,
 };
 
 use super::{MQTT, SOURCE, World};
@@ -262,5 +262,93 @@ fn the_unused_mqtt_topic_of_a_new_cluster_becomes_a_mirror() {
         );
         assert_eq!(topic.id, unused);
         assert!(broker.metadata().topic_settings(&topic).is_in_budget);
+    });
+}
+
+#[test]
+fn a_pattern_that_selects_no_group_is_named_before_the_promotion() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let mut world = World::start(&runtime, 1, &[]).await;
+        produce(&mut world.there, "t", &["a"]).await;
+        assert_eq!(world.there.commit("billing1", "t", 1).await, 0);
+        assert_eq!(world.there.commit("other", "t", 1).await, 0);
+        for (topics, groups) in [("t", ".*"), (".*", "*"), ("t", "other,.+")] {
+            let error = world.put_link(topics, groups).await.unwrap_err();
+            assert!(error.to_string().contains("regular expression"), "{error}");
+        }
+        for pattern in ["billing.*", "biling1"] {
+            world
+                .put_link("t", &format!("other,{pattern}"))
+                .await
+                .unwrap();
+            world.settle().await;
+            let rejection = world.rejection().await;
+            assert!(
+                rejection.contains(pattern) && rejection.contains("billing1"),
+                "{rejection}"
+            );
+        }
+        // Leaving a group out is no mistake.
+        world.put_link("t", "billing*").await.unwrap();
+        world.settle().await;
+        assert!(matches!(world.promote().await, Promotion::Done { .. }));
+    });
+}
+
+#[test]
+fn offsets_that_the_source_has_deleted_are_removed_unless_their_topic_was() {
+    for is_cut_off in [false, true] {
+        let runtime = TestRuntime::new(1);
+        runtime.block_on(async {
+            let mut world = World::start(&runtime, 1, &[]).await;
+            produce(&mut world.there, "t", &["a", "b"]).await;
+            produce(&mut world.there, "u", &["a"]).await;
+            for (group, topic) in [("g1", "t"), ("g2", "t"), ("g3", "t"), ("g4", "u")] {
+                assert_eq!(world.there.commit(group, topic, 1).await, 0);
+            }
+            world.add_link("t,u").await;
+            assert_eq!(world.coordinator("g2").await.commit("g2", "t", 2).await, 0);
+            if is_cut_off {
+                world.there = KafkaClient::connect(world.source.machine(), SOURCE.1).await;
+                // The next controller does not know which groups were copied.
+                let machine = world.cluster.broker(1).machine().kill();
+                let config = highwater_testbed::NodeConfig::single_node(&[]);
+                delete_groups(&mut world.there).await;
+                world.cluster = TestCluster::start_machines(&runtime, [(machine, config)]).await;
+            } else {
+                delete_groups(&mut world.there).await;
+            }
+            delete(&mut world.there, "u").await;
+            world.settle().await;
+            let mut offsets = Vec::new();
+            for group in ["g1", "g2", "g3", "g4"] {
+                offsets.push(world.offset(group).await);
+            }
+            assert_eq!(offsets, [None, Some(2), Some(1), Some(1)]);
+        });
+    }
+}
+
+async fn delete_groups(client: &mut KafkaClient) {
+    let names = ["g1", "g2"].map(|name| GroupId(name.into()));
+    let request = DeleteGroupsRequest::default().with_groups_names(names.into());
+    let results = call(client, 2, request).await.results;
+    assert!(results.iter().all(|it| it.error_code == 0), "{results:?}");
+}
+
+#[test]
+fn no_topic_is_created_automatically_under_a_name_that_a_link_selects() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let mut world = World::start(&runtime, 1, &[]).await;
+        world.add_link("t*,!tmp").await;
+        let mut here = world.cluster.kafka_client(1).await;
+        let error = here.metadata("t").await.topics[0].error_code;
+        assert_eq!(error, ResponseError::UnknownTopicOrPartition.code());
+        produce(&mut here, "tmp", &["own"]).await;
+        produce(&mut world.there, "t", &["a"]).await;
+        world.settle().await;
+        assert_eq!(here.read("t", 0).await, [(0, "a".to_owned())]);
     });
 }

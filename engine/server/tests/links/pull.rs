@@ -221,7 +221,7 @@ fn clients_cannot_change_a_mirrored_topic_until_its_link_ends() {
 fn deletions_follow_the_source_but_not_a_topic_that_was_created_again() {
     let runtime = TestRuntime::new(3);
     runtime.block_on(async {
-        let mut world = World::start(&runtime, 1, &[]).await;
+        let mut world = World::start(&runtime, 1, &[("link.deletion.delay.ms", "0")]).await;
         produce(&mut world.there, &["a", "b", "c"]).await;
         world.add_link("t").await;
         delete_records(&mut world.there, 1).await;
@@ -390,5 +390,52 @@ fn the_newest_retained_message_wins_whichever_mirrored_partition_is_copied_last(
         let mut client = mqtt_client(&runtime, "10.0.0.1:1883", Version::V5).await;
         client.subscribe(&["+"], 1).await;
         assert_eq!(client.rest().await, ["set"]);
+    });
+}
+
+#[test]
+fn a_deletion_waits_for_an_hour_unless_the_disk_is_nearly_full() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let mut world = World::start(&runtime, 1, &[]).await;
+        produce(&mut world.there, &["a", "b", "c"]).await;
+        world.add_link("t").await;
+        let start = |world: &World| replica(world.cluster.broker(1), "t").offsets().start.0;
+        assert_eq!(delete_records(&mut world.there, 1).await, 0);
+        runtime.sleep(Duration::from_secs(3_590)).await;
+        assert_eq!(start(&world), 0);
+        runtime.sleep(Duration::from_secs(30)).await;
+        assert_eq!(start(&world), 1);
+
+        let mut there = KafkaClient::connect(&runtime, SOURCE.1).await;
+        assert_eq!(delete_records(&mut there, 2).await, 0);
+        let machine = world.cluster.broker(1).machine();
+        let reserve = machine
+            .disk()
+            .volume()
+            .reserved_bytes(highwater_runtime::WriteClass::Optional);
+        machine.sim_disk().set_free(reserve - 1);
+        world.settle().await;
+        assert_eq!(start(&world), 2);
+    });
+}
+
+#[test]
+fn the_copied_retention_deletes_nothing_until_the_promotion() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let checks = ("log.retention.check.interval.ms", "1000");
+        let mut world = World::start(&runtime, 1, &[checks]).await;
+        produce(&mut world.there, &["a"]).await;
+        // The source applies it only at its next check, in five minutes.
+        let topic = (crate::support::quotas::TOPIC, "t");
+        crate::support::quotas::configure(&mut world.there, topic, "retention.ms", Some("1000"))
+            .await;
+        world.add_link("t").await;
+        let start = |world: &World| replica(world.cluster.broker(1), "t").offsets().start.0;
+        assert_eq!(start(&world), 0);
+        assert!(matches!(world.promote().await, Promotion::Done { .. }));
+        world.settle().await;
+        assert_eq!(start(&world), 1);
     });
 }

@@ -109,6 +109,31 @@ pub(super) fn dropping() -> Vec<Sample> {
     exchange(add, [])
 }
 
+pub(super) fn lost_offsets() -> Vec<Vec<Sample>> {
+    use highwater_protocol_peer::{
+        CopyRound, GroupPartitions, ListCopiedOffsets, RemoveCopiedOffsets,
+    };
+    let (link, partition) = (LinkId(5), 3);
+    let groups = vec![GroupPartitions {
+        group: "g".into(),
+        partitions: vec![PARTITION],
+    }];
+    let remove = RemoveCopiedOffsets {
+        link,
+        round: CopyRound {
+            term: 1,
+            sequence: 2,
+        },
+        partition,
+        leader_epoch: LeaderEpoch(6),
+        groups: groups.clone(),
+    };
+    vec![
+        exchange(ListCopiedOffsets { link, partition }, [groups]),
+        exchange(remove, [()]),
+    ]
+}
+
 fn push() -> LinkDefinition {
     LinkDefinition {
         direction: LinkDirection::Push {

@@ -127,6 +127,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ("producer.eviction.min.idle.ms sasl.enabled.mechanisms", Planned),
     ("login.hook.allow.cache.ms login.hook.allow.super.users login.hook.deny.cache.ms
          login.hook.max.calls login.hook.timeout.ms login.hook.url", Planned),
+    ("link.deletion.delay.ms", Not("only the seeds with links draw it")),
     ("login.hook.authorization login.hook.truststore.location", Not("the simulated login hook has neither HTTP nor TLS")),
     // The bounds of a group's own settings.
     ("group.consumer.max.heartbeat.interval.ms group.share.max.heartbeat.interval.ms

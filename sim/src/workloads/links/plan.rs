@@ -403,6 +403,10 @@ impl WorkloadPlan for LinksPlan {
 
     fn broker_settings(&self, plan: &Plan) -> Vec<(&'static str, String)> {
         let mut settings = vec![
+            (
+                "link.deletion.delay.ms",
+                (plan.seed % 2 * 1_000).to_string(),
+            ),
             ("mqtt.num.partitions", "2".to_owned()),
             ("log.cleaner.backoff.ms", "500".to_owned()),
             // The clocks of the two clusters may differ by hours.

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_broker::coordinator::{Shard, partition_of};
-use highwater_coordinator::groups::{CommitOffset, CopyOffsets, Event, GroupError, Response};
+use highwater_coordinator::groups::{
+    CommitOffset, CopyOffsets, DeleteOffsets, Event, GroupError, Response,
+};
 use highwater_metadata::MetadataState;
 use highwater_metadata::links::link_principal;
 use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_protocol_peer::{
-    CopyGroupOffsets, CopyOutcome, CopyRound, CreateOffsetsTopic, GroupOffsets, Handlers,
-    PeerRejection,
+    CopyGroupOffsets, CopyOutcome, CopyRound, CreateOffsetsTopic, GroupOffsets, GroupPartitions,
+    Handlers, ListCopiedOffsets, PeerRejection, RemoveCopiedOffsets,
 };
 use highwater_runtime::{Lock, WriteClass};
 use highwater_types::{LinkId, TopicId};
@@ -51,6 +53,16 @@ pub(crate) fn add_handlers(frontend: &Arc<KafkaFrontend>, handlers: &mut Handler
     });
     handlers.add(frontend, async |this, _, request: CopyGroupOffsets| {
         copy(&this, request).await
+    });
+    handlers.add(frontend, async |this, _, request: ListCopiedOffsets| {
+        list(&this, &request)
+    });
+    handlers.add(frontend, async |this, _, request: RemoveCopiedOffsets| {
+        let shard = this.groups.shard_at(request.partition);
+        let shard = shard.map_err(PeerRejection::unavailable)?;
+        let groups = request.groups.iter();
+        let removed = join_all(groups.map(|group| remove(&this, &shard, &request, group))).await;
+        removed.into_iter().collect()
     });
 }
 
@@ -161,6 +173,65 @@ async fn copy_group(
             CopyOutcome::Rejected(format!("{error} for offset.metadata.max.bytes"))
         }
         Some(error) => CopyOutcome::Rejected(error.to_string()),
+    }
+}
+
+fn list(
+    frontend: &KafkaFrontend,
+    request: &ListCopiedOffsets,
+) -> Result<Vec<GroupPartitions>, PeerRejection> {
+    let shard = frontend.groups.shard_at(request.partition);
+    let state = frontend.broker.metadata().state();
+    let listed = shard.and_then(|shard| {
+        shard.read(|coordinator| {
+            let groups = coordinator.linked_partitions().filter_map(|(group, keys)| {
+                let mirrored = keys.filter(|key| is_mirrored(&state, request.link, key.topic));
+                let partitions = Vec::from_iter(mirrored);
+                (!partitions.is_empty()).then(|| GroupPartitions {
+                    group: group.to_string(),
+                    partitions,
+                })
+            });
+            groups.collect()
+        })
+    });
+    listed.map_err(PeerRejection::unavailable)
+}
+
+async fn remove(
+    frontend: &KafkaFrontend,
+    shard: &Arc<Shard<Groups>>,
+    request: &RemoveCopiedOffsets,
+    group: &GroupPartitions,
+) -> Result<(), PeerRejection> {
+    let mut is_current = false;
+    // This runs under the coordinator's lock, as a copy does.
+    let event = |token| {
+        let (state, link) = (frontend.broker.metadata().state(), request.link);
+        is_current = shard.epoch() == request.leader_epoch
+            && (frontend.groups.service().copied).is_latest(link, request.round);
+        let keys = group.partitions.iter();
+        let keys = keys.filter(|key| is_current && is_mirrored(&state, link, key.topic));
+        let named = keys.filter_map(|key| {
+            Some((
+                Arc::clone(&state.topic_by_id(key.topic)?.name),
+                key.partition,
+            ))
+        });
+        let delete = DeleteOffsets {
+            group: Arc::from(&*group.group),
+            partitions: named.collect(),
+        };
+        Event::RemoveCopiedOffsets(token, delete)
+    };
+    let response = shard.submit_write(None, event).await;
+    match response.map_err(PeerRejection::unavailable)? {
+        Response::DeleteOffsets(Ok(_)) if is_current => Ok(()),
+        Response::DeleteOffsets(Ok(_)) => {
+            Err(PeerRejection::unavailable("the request is outdated"))
+        }
+        Response::DeleteOffsets(Err(error)) => Err(PeerRejection::unavailable(error)),
+        other => unexpected_response(&other),
     }
 }
 
