@@ -4,7 +4,7 @@ use std::io::Write;
 
 use clap::{Args, Subcommand};
 use highwater_client::admin::{loss, user_name};
-use highwater_client::kafka::Right;
+use highwater_client::kafka::{Client, Right};
 use highwater_protocol_admin::{Disconnect, SessionDescription};
 use highwater_real_runtime::time::rfc3339;
 use highwater_types::SessionKey;
@@ -135,12 +135,36 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
             .map(|it| &*it.user)
             .or(args.owner.as_deref());
         let last = client.last_disconnect(client_id, user)?;
+        note_losses(&mut client, client_id, user);
         let session =
             session.ok_or_else(|| missing(client_id, args.owner.as_deref(), last.as_ref()))?;
         let mut json = to_json(&session);
         json["last_disconnect"] = json!(last);
         Ok((json, to_text(&session, last.as_ref())))
     })
+}
+
+/// Prints the warnings of health that name the session.
+fn note_losses(client: &mut Client, client_id: &str, user: Option<&str>) {
+    let is_named = |name: &str| match name.strip_prefix(client_id) {
+        Some("") => true,
+        rest => (rest.and_then(|rest| rest.strip_prefix(" of ")))
+            .is_some_and(|named| user.is_none_or(|user| user == named)),
+    };
+    for reason in client
+        .health()
+        .map(|report| report.reasons)
+        .unwrap_or_default()
+    {
+        let what = match &*reason.code {
+            "mqtt_unread_deleted" => "retention has deleted unread messages of",
+            "mqtt_sessions_ended" => "mqtt.max.unread.bytes has ended a session of",
+            _ => continue,
+        };
+        if reason.details.iter().any(|detail| is_named(&detail.text)) {
+            output::note(&format!("warning: {what} client {client_id:?}"));
+        }
+    }
 }
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {

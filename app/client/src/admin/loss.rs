@@ -15,6 +15,7 @@ use highwater_protocol_admin::SessionDescription;
 
 use crate::kafka::{Client, ClientError, ConfigResource};
 
+pub use cluster::may_have_unread_copies;
 pub use retention::{is_in_budget, of_writing};
 
 /// A key with its new value; `None` removes the override.

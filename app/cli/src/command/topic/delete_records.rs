@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use clap::Args;
+use highwater_client::admin::loss;
 use highwater_client::kafka::OffsetSpec;
 
 use super::super::confirm::confirm;
@@ -58,6 +59,11 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     let (cluster, topic) = client.topic_for(&args.topic, "delete")?;
     let (name, partition) = (&args.topic, args.partition);
+    if topic.internal {
+        return Err(Failure::failed(format!(
+            "cannot delete records of {name}: the broker manages that topic."
+        )));
+    }
     if !may_have_policy(&mut client, name, "delete")? {
         return Err(Failure::failed(format!(
             "cannot delete records of {name}: its cleanup.policy does not include `delete`. Write \
@@ -80,8 +86,14 @@ pub(super) fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
         )));
     }
     let records = u64::try_from(until - start).unwrap_or(0);
+    // Those below the log start offset have no records that could be counted.
+    let copies = if start > 0 && loss::may_have_unread_copies(&mut client, name) {
+        ", and any unread MQTT messages from there that are kept beyond retention"
+    } else {
+        ""
+    };
     let plan = format!(
-        "{} of {name}-{partition} before offset {until}",
+        "{} of {name}-{partition} before offset {until}{copies}",
         output::count(records, "record")
     );
     if args.dry_run {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use highwater_metadata::bridges::{BridgeDefinition, BridgeTopic, parse};
+use highwater_metadata::mapping::Rules;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule};
 use highwater_metadata::settings::{
     BACKUP_STORE_KEYS, ENCRYPTION_KEY, StoreKeys, TIER_STORE_KEYS, UNREAD_SETTING,
@@ -50,7 +51,9 @@ pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<Stri
             ));
         }
         let queued = [before, after].map(|levels| levels.value(UNREAD_SETTING));
-        if retention::lowered_budget(&queued[0], &queued[1]).is_some() && may_have_queued(client) {
+        if retention::lowered_budget(&queued[0], &queued[1])
+            .is_some_and(|bytes| may_exceed_queued(client, bytes))
+        {
             losses.insert(format!(
                 "If stored sessions keep more unread messages than {UNREAD_SETTING} allows, the largest \
                  ones end."
@@ -102,10 +105,21 @@ pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<Stri
     Ok(Vec::from_iter(losses))
 }
 
-/// Whether retention may have moved unread messages to their internal topic.
-fn may_have_queued(client: &mut Client) -> bool {
-    let topic = client.topic(QUEUED_TOPIC, false);
-    topic.is_ok() || topic.is_err_and(|error| error.is_denied())
+/// Whether retention may have moved more than `bytes` of unread messages to their internal topic.
+fn may_exceed_queued(client: &mut Client, bytes: u64) -> bool {
+    /// Its size is that of the packed segments, and no codec is expected to shrink them by more.
+    const RATIO_MAX: u64 = 1_000;
+    match client.topic(QUEUED_TOPIC, false) {
+        Ok((cluster, _)) => retention::may_exceed(client, &cluster, bytes / RATIO_MAX),
+        Err(error) => !error.is_unknown_topic(),
+    }
+}
+
+/// Whether retention may have moved unread messages of the topic `name` to their internal topic.
+pub fn may_have_unread_copies(client: &mut Client, name: &str) -> bool {
+    let rules = client.mapping(None).ok();
+    let rules = rules.and_then(|rules| rules.active.parse::<Rules>().ok());
+    rules.is_none_or(|rules| rules.uses(name)) && may_exceed_queued(client, 0)
 }
 
 fn of_offsets(client: &mut Client, minutes: u64) -> Result<Vec<String>, ClientError> {

@@ -235,7 +235,7 @@ pub(super) fn lowered_budget(old: &str, new: &str) -> Option<u64> {
 }
 
 /// Whether the replicas of the topics of `cluster` may take more than `bytes` on any broker.
-fn may_exceed(client: &mut Client, cluster: &Cluster, bytes: u64) -> bool {
+pub(super) fn may_exceed(client: &mut Client, cluster: &Cluster, bytes: u64) -> bool {
     let sizes = client.sizes(cluster);
     let mut used = BTreeMap::<i32, u64>::new();
     for topic in cluster.topics.values() {
