@@ -254,6 +254,18 @@ impl Authorizer {
         self.decide_message(who, client_id, Operation::Write, name, None)
     }
 
+    /// Whether the rights of `who` to messages may differ by the address of its client.
+    #[must_use]
+    pub fn depends_on_host(&self, who: &Identity) -> bool {
+        [ResourceType::MqttTopic, ResourceType::Topic]
+            .into_iter()
+            .any(|kind| {
+                let own = self.state.acls().of(who.principal());
+                own.flat_map(|acls| acls.of_type(kind))
+                    .any(|acl| acl.host != "*")
+            })
+    }
+
     /// False if no ACL could let `who` publish to any MQTT topic.
     #[must_use]
     pub fn could_publish(&self, who: &Identity) -> bool {

@@ -31,21 +31,22 @@ pub(super) fn local_health(broker: &Broker) -> Option<BacklogHealth> {
 
 pub(super) fn assess(id: BrokerId, backlog: &BacklogHealth, report: &mut Report) {
     let waiting = format!(
-        "Broker {id} keeps {} MiB of records that wait for push links or bridges.",
+        "Broker {id} keeps {} MiB of its logs, from the oldest record on that waits for a push link or a bridge.",
         backlog.bytes.div_ceil(1 << 20)
     );
     let remedy = "`highwater link status` or `highwater bridge list` shows the cause. To delete the \
                   oldest records instead, give the link --drop-oldest, or the bridge drop.oldest=true.";
     let reason = match backlog.seconds_left {
         _ if backlog.holds_writers_back => {
-            let state = "Its volume is nearly full, so writers to their topics wait.";
+            let state =
+                "The rest of its volume is for the other topics, so writers to these topics wait.";
             let message = format!("{waiting} {state} {remedy}");
             report.add(Status::Degraded, "link_holds_writers", message)
         }
         Some(seconds) => {
             let left = time_text(seconds);
             let state =
-                format!("At the current rate, writers to their topics must wait in {left}.");
+                format!("At the current rate, writers to these topics must wait in {left}.");
             let message = format!("{waiting} {state} {remedy}");
             report.add(Status::Warning, "link_backlog", message)
         }

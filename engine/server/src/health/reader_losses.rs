@@ -1,6 +1,7 @@
 //! Reports what known readers have lost, until an operator acknowledges it.
 
 use highwater_metadata::MetadataState;
+use highwater_protocol_admin::health::Reason;
 use highwater_types::{LossTally, MissedOffsets, MqttLosses, ReaderLosses};
 
 use super::{Detail, Report, Status};
@@ -58,18 +59,25 @@ impl LossFacts {
             ended.count,
             plural(ended.count)
         );
-        add(report, "mqtt_sessions_ended", message, ended);
+        if let Some(reason) = add(report, "mqtt_sessions_ended", message, ended) {
+            reason.count = Some(ended.count);
+        }
     }
 }
 
 /// Only users who may describe the cluster see the names.
-fn add(report: &mut Report, code: &str, message: String, tally: &LossTally) {
-    if tally.count > 0 {
-        let details = tally.readers.iter().map(|reader| Detail {
+fn add<'a>(
+    report: &'a mut Report,
+    code: &str,
+    message: String,
+    tally: &LossTally,
+) -> Option<&'a mut Reason> {
+    let reason = (tally.count > 0).then(|| report.add(Status::Warning, code, message))?;
+    reason
+        .details
+        .extend(tally.readers.iter().map(|reader| Detail {
             topic: None,
             text: reader.clone(),
-        });
-        let reason = report.add(Status::Warning, code, message);
-        reason.details.extend(details);
-    }
+        }));
+    Some(reason)
 }

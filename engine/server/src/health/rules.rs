@@ -282,7 +282,7 @@ fn assess_broker(id: BrokerId, health: &BrokerHealth, report: &mut Report) {
     if health.sessions_at_risk > 0 {
         let subject = counted(health.sessions_at_risk, "stored MQTT session");
         let message = format!(
-            "{subject} about to lose unread messages on broker {id}. Raise mqtt.retention.bytes \
+            "{subject} about to end or to lose unread messages on broker {id}. Raise mqtt.retention.bytes \
              if you have set it, and otherwise mqtt.max.unread.bytes, or delete unused sessions \
              (`highwater session list`)."
         );

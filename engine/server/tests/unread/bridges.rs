@@ -5,7 +5,7 @@ use super::*;
 const CLOUD: u8 = 9;
 
 /// Starts the remote broker, with a session that collects all messages, and a bridge that cannot reach it.
-async fn cut_off(house: &House, options: &str) -> House {
+pub(super) async fn cut_off(house: &House, options: &str) -> House {
     let cloud = House::start(&house.machine().machine(CLOUD), &[]).await;
     cloud.leave("collector", "#").await;
     let bridge = format!("up mqtt://10.0.0.{CLOUD}:1883 {options}");
@@ -16,7 +16,7 @@ async fn cut_off(house: &House, options: &str) -> House {
     cloud
 }
 
-async fn reconnect(house: &House) {
+pub(super) async fn reconnect(house: &House) {
     house.machine().sim_net().unblock(1, CLOUD);
     house.pass(200).await;
 }

@@ -122,3 +122,29 @@ fn delete_records_also_deletes_the_copies() {
         assert_eq!(house.resume("lamp").await.unwrap(), ["lamp/2"]);
     });
 }
+
+#[test]
+fn a_session_whose_copies_have_only_begun_ends_before_a_smaller_one() {
+    run(&[], async |house| {
+        house.leave("updater", "firmware").await;
+        house.publish("firmware", 80).await;
+        house.exceed_budget().await;
+        house.leave("explorer", "#").await;
+        house.exceed_budget().await;
+        assert_eq!(house.acknowledge().await, ["explorer"]);
+        assert_eq!(house.resume("updater").await.unwrap().len(), 80);
+    });
+}
+
+#[test]
+fn a_slight_excess_ends_few_of_a_fleet() {
+    run(&[], async |house| {
+        let names = Vec::from_iter((0..11).map(|number| format!("device{number:02}")));
+        for name in &names {
+            house.leave(name, name).await;
+            house.publish(name, 10).await;
+        }
+        house.exceed_budget().await;
+        assert_eq!(house.acknowledge().await.len(), 1);
+    });
+}

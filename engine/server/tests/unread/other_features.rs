@@ -114,3 +114,54 @@ fn copies_are_made_as_soon_as_level_3_is_finalized() {
         assert_eq!(house.resume("lamp").await.unwrap(), ["lamp"]);
     });
 }
+
+#[test]
+fn messages_that_the_acls_deny_do_not_end_a_session_unless_its_address_may_matter() {
+    use highwater_metadata::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+    for (host, expected) in [("*", Some(vec!["lamp".to_owned()])), ("10.9.9.9", None)] {
+        let settings = [
+            ("authorizer.enable", "true"),
+            ("allow.everyone.if.no.acl.found", "true"),
+        ];
+        run(&settings, async |house| {
+            let acl = |name: &str, host: &str, operation, permission| {
+                Arc::new(Acl {
+                    resource_type: ResourceType::MqttTopic,
+                    name: name.to_owned(),
+                    pattern: PatternType::Literal,
+                    principal: "User:*".to_owned(),
+                    host: host.to_owned(),
+                    operation,
+                    permission,
+                })
+            };
+            let acls = [
+                acl("#", "*", Operation::All, Permission::Allow),
+                acl("camera", host, Operation::Read, Permission::Deny),
+            ];
+            house.broker.metadata().create_acls(&acls).await.unwrap();
+            house.leave("lamp", "#").await;
+            house.command("lamp").await;
+            house.exceed_budget().await;
+            assert_eq!(house.resume("lamp").await, expected);
+        });
+    }
+}
+
+#[test]
+fn the_backlog_of_a_bridge_outlasts_a_stop_of_eight_days() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(Box::pin(async {
+        let config = || NodeConfig::single_node(&SETTINGS[..2]);
+        let broker = TestBroker::start(&runtime.machine(1), config()).await;
+        let house = House { broker };
+        let cloud = super::bridges::cut_off(&house, "out=alarm").await;
+        house.command("alarm").await;
+        house.pass(10).await;
+        let machine = house.machine().kill();
+        machine.step_wall_ms(8 * DAY_MS);
+        let broker = TestBroker::start(&machine, config()).await;
+        super::bridges::reconnect(&House { broker }).await;
+        assert_eq!(cloud.resume("collector").await.unwrap(), ["alarm"]);
+    }));
+}

@@ -42,7 +42,7 @@ impl BacklogEnforcer {
                 if position < Offset::MAX {
                     // A writer can fill a small volume between two ticks.
                     partition.subscribe(&ctx.budget.changed);
-                    replicas.push(measure(partition, position));
+                    replicas.push(measure(partition, position, for_bridges.contains_key(&key)));
                 }
             }
         }
@@ -65,7 +65,7 @@ impl BacklogEnforcer {
     }
 }
 
-fn measure(partition: &Partition, position: Offset) -> LinkedReplica {
+fn measure(partition: &Partition, position: Offset, is_late: bool) -> LinkedReplica {
     let offsets = partition.offsets();
     let position = position.max(offsets.start);
     let bytes = partition.with_log(|log| {
@@ -78,6 +78,7 @@ fn measure(partition: &Partition, position: Offset) -> LinkedReplica {
         sizes.sum::<u128>() as u64
     });
     LinkedReplica {
+        is_late,
         key: partition.key(),
         position,
         end: offsets.high_watermark,

@@ -71,6 +71,11 @@ impl AclSnapshot {
         ((ResourceType::MqttTopic, names), decision)
     }
 
+    /// Whether `who` may have other rights at another address.
+    pub(crate) fn depends_on_host(&self, who: &Identity) -> bool {
+        self.authorizer.depends_on_host(who)
+    }
+
     /// Decides on the delivery of a message with the topic `name`, which was read from `source`.
     pub(crate) fn deliver(
         &self,

@@ -25,6 +25,8 @@ pub(crate) struct LinkedReplica {
     pub(crate) end: Offset,
     /// The size of the records from `position` on.
     pub(crate) bytes: u64,
+    /// Whether its reader is known to lag. A bridge has a `position` only then.
+    pub(crate) is_late: bool,
 }
 
 /// A broker's volume.
@@ -68,7 +70,7 @@ impl BacklogPlanner {
                 passed => Sample {
                     at: now,
                     replica,
-                    was_late: passed.is_some_and(is_late),
+                    was_late: replica.is_late || passed.is_some_and(is_late),
                 },
             };
             self.0.insert(replica.key, sample);
@@ -117,6 +119,7 @@ mod tests {
             position: Offset(position),
             end: Offset(end),
             bytes: (end - position) * 100,
+            is_late: false,
         }
     }
 

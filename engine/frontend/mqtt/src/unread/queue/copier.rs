@@ -1,6 +1,7 @@
 //! The task of the leader of `__mqtt_queued`: copies what is asked for, and removes what is not needed.
 
 mod cleanup;
+mod estimate;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

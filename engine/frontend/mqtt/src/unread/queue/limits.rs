@@ -9,8 +9,6 @@ use highwater_types::{BrokerId, TopicIdPartition, majority_limit, plant};
 const VOLUME_DIVISOR: u64 = 8;
 /// On a volume that other data fills, they may still hold their default divided by this.
 const FULL_VOLUME_DIVISOR: u64 = 16;
-/// The bridges may hold the limit of the sessions divided by this, in addition to it.
-const BRIDGES_DIVISOR: u64 = 4;
 /// The index may take `memory.limit` divided by this.
 const MEMORY_DIVISOR: usize = 16;
 
@@ -19,7 +17,7 @@ const MEMORY_DIVISOR: usize = 16;
 pub(super) struct Limits {
     /// Above this, the largest session ends.
     pub(super) sessions: u64,
-    /// From this on, the backlog of bridges stays in the log.
+    /// The bridges may hold this in addition. The rest of their backlog stays in the log.
     pub(super) bridges: u64,
     pub(super) memory_len: usize,
 }
@@ -74,7 +72,7 @@ impl Limits {
         Self {
             sessions,
             // The backlog in the log is what makes publishers wait before the volume is full.
-            bridges: share.min(default) / BRIDGES_DIVISOR,
+            bridges: share.min(default),
             memory_len: broker.settings().memory.budget.limit / MEMORY_DIVISOR,
         }
     }

@@ -12,12 +12,14 @@ mod copier;
 mod format;
 #[cfg(debug_assertions)]
 pub(crate) mod fuzz;
+mod holdings;
 mod index;
 mod leader;
 mod limits;
 mod readers;
 pub(crate) mod requests;
 mod review;
+mod rights;
 mod selection;
 
 use std::sync::Arc;

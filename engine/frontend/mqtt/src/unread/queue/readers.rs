@@ -9,6 +9,7 @@ use highwater_broker::access::Router;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_types::{Offset, SessionKey, TopicIdPartition};
 
+use super::rights::Rights;
 use crate::context::MqttContext;
 use crate::delivery::filtered;
 use crate::mapping::offsets::StartOffsets;
@@ -18,7 +19,7 @@ use crate::unread::reader::{Awaits, Freshness, KnownReader, ReaderKind, for_each
 pub(super) type ReaderId = usize;
 
 /// The readers that wait for something below the offsets with which they were listed.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Readers {
     pub(super) all: Vec<(SessionKey, ReaderKind)>,
     /// A trie would take a hundred times the memory for which an offline session is charged.
@@ -26,6 +27,7 @@ pub(super) struct Readers {
     references: BTreeSet<(TopicIdPartition, Offset, ReaderId)>,
     /// For each partition, the first offset that any of them may wait for.
     first_awaited: BTreeMap<TopicIdPartition, Offset>,
+    rights: Option<Rights>,
     memory_len: usize,
 }
 
@@ -61,6 +63,7 @@ impl Readers {
                 .for_each(|reader| readers.add(reader, &horizons));
         };
         for_each_page(ctx, router, freshness, add_page).await?;
+        readers.rights = Rights::of(ctx, readers.all.iter().map(|(key, _)| key));
         Some(readers)
     }
 
@@ -101,6 +104,18 @@ impl Readers {
             self.memory_len += reader.key.as_str().len() + size_of::<KnownReader>();
             self.all.push((reader.key, reader.kind));
         }
+    }
+
+    /// Whether `reader` is a session that may not receive a message of `partition` with the topic `name`.
+    pub(super) fn is_denied(
+        &self,
+        reader: ReaderId,
+        partition: TopicIdPartition,
+        name: &str,
+    ) -> bool {
+        let ((key, kind), rights) = (&self.all[reader], self.rights.as_ref());
+        *kind == ReaderKind::Session
+            && rights.is_some_and(|rights| rights.denies(key, name, partition.topic))
     }
 
     fn lower_first_awaited(&mut self, partition: TopicIdPartition, offset: Offset) {

@@ -1,11 +1,11 @@
-//! Decides which blocks are still needed, and which readers end if the blocks take too much space.
+//! Decides which blocks are still needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_types::{Offset, TopicIdPartition};
 
 use super::format::Summary;
-use super::readers::{ReaderId, Readers};
+use super::readers::Readers;
 use crate::filter::filter_hash;
 use crate::unread::reader::ReaderKind;
 
@@ -111,85 +111,6 @@ fn awaited_bytes(starts: &BTreeMap<u32, Offset>, last: Offset, summary: &Summary
     awaited.map(|(_, len)| u64::from(*len)).sum()
 }
 
-/// How many bytes of some blocks each reader waits for.
-pub(super) struct Holdings<'a> {
-    readers: &'a Readers,
-    bytes: Vec<u64>,
-}
-
-impl<'a> Holdings<'a> {
-    pub(super) fn new(readers: &'a Readers) -> Self {
-        let bytes = vec![0; readers.all.len()];
-        Self { readers, bytes }
-    }
-
-    /// Adds `blocks` of `partition`, each with the offset of its last message, in order.
-    pub(super) fn add<'b>(
-        &mut self,
-        partition: TopicIdPartition,
-        blocks: impl DoubleEndedIterator<Item = (Offset, &'b Summary)>,
-    ) {
-        // For each filter and block, from the newest: its last offset, and the bytes from it on.
-        let mut sums = BTreeMap::<u32, Vec<(Offset, u64)>>::new();
-        for (last, summary) in blocks.rev() {
-            for (hash, len) in &summary.filters {
-                let own = sums.entry(*hash).or_default();
-                own.push((
-                    last,
-                    own.last().map_or(0, |(_, sum)| *sum) + u64::from(*len),
-                ));
-            }
-            for (_, reader) in self
-                .readers
-                .references(partition, summary.first..last.plus(1))
-            {
-                self.bytes[reader] += u64::from(summary.len / summary.message_count.max(1));
-            }
-        }
-        for (filter, all) in self.readers.filters() {
-            let own = sums
-                .get(&filter_hash(filter))
-                .map_or(&[][..], Vec::as_slice);
-            for subscribed in all {
-                let start = subscribed.starts.of(partition);
-                let unread = &own[..own.partition_point(|(last, _)| *last >= start)];
-                self.bytes[subscribed.reader] += unread.last().map_or(0, |(_, sum)| *sum);
-            }
-        }
-    }
-
-    /// The readers that wait for anything, with their bytes.
-    pub(super) fn holders(&self) -> impl Iterator<Item = (ReaderId, u64)> {
-        let all = self.bytes.iter().copied().enumerate();
-        all.filter(|(_, bytes)| *bytes > 0)
-    }
-
-    /// The largest sessions and shared subscriptions, without which `excess` bytes cannot be freed. Equal
-    /// ones end together, because they mostly wait for the same messages.
-    pub(super) fn largest(&self, excess: u64) -> Vec<ReaderId> {
-        let may_end = |reader| {
-            matches!(
-                self.readers.kind(reader),
-                ReaderKind::Session | ReaderKind::SharedSubscription(_)
-            )
-        };
-        let mut holders = Vec::from_iter(self.holders().filter(|(reader, _)| may_end(*reader)));
-        holders.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-        let (mut largest, mut freed) = (Vec::new(), 0);
-        for (reader, bytes) in holders {
-            let is_equal = largest
-                .last()
-                .is_some_and(|previous: &ReaderId| self.bytes[*previous] == bytes);
-            if freed >= excess && !is_equal {
-                break;
-            }
-            largest.push(reader);
-            freed += bytes;
-        }
-        largest
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -246,18 +167,5 @@ mod tests {
             [&referencing, &edited].map(verdicts),
             [[Verdict::Rewrite; 2]; 2]
         );
-    }
-
-    #[test]
-    fn the_largest_sessions_end_first_and_a_bridge_never_does() {
-        let readers = sessions(&[("lamp", 0), ("camera", 0), ("camera", 15), ("camera", 20)]).with(
-            ReaderKind::Bridge,
-            "camera",
-            0,
-        );
-        let ((last, summary), mut holdings) = (block(), Holdings::new(&readers));
-        holdings.add(KEY, [(last, &summary)].into_iter());
-        assert_eq!(holdings.largest(1), [1, 2]);
-        assert_eq!(holdings.largest(181), [1, 2, 0]);
     }
 }

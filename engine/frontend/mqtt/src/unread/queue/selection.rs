@@ -94,10 +94,15 @@ impl<'a> Selection<'a> {
         plant!("queue-ignores-references" => let is_referenced = false);
         for (filter, all) in self.matching.iter().filter(|_| !offered.has_expired) {
             steps += all.len();
-            let waiting = all
-                .iter()
-                .filter(|it| waits(readers, it, self.partition, offered));
-            if waiting.filter(|it| keeps(it.reader)).count() > 0 {
+            let mut is_kept = false;
+            for subscribed in all.iter() {
+                // One session is enough, but every bridge must be known.
+                let is_decided = is_kept && *readers.kind(subscribed.reader) == ReaderKind::Session;
+                if !is_decided && waits(readers, subscribed, self.partition, offered) {
+                    is_kept |= keeps(subscribed.reader);
+                }
+            }
+            if is_kept {
                 hashes.push(filter_hash(filter));
             }
         }
@@ -146,6 +151,7 @@ fn waits(
     subscribed.awaits.includes(&offered.message)
         && subscribed.starts.of(partition) <= offered.offset
         && !(subscribed.no_local && is_own())
+        && !readers.is_denied(subscribed.reader, partition, offered.message.topic)
 }
 
 impl OpenBlock {

@@ -13,10 +13,11 @@ use highwater_types::{MqttLosses, Offset, SessionKey, TopicIdPartition};
 use super::Round;
 use crate::context::stats;
 use crate::unread::queue::format::{Block, QueuedRecord, Summary};
+use crate::unread::queue::holdings::Holdings;
 use crate::unread::queue::index::Copies;
 use crate::unread::queue::limits::Usage;
 use crate::unread::queue::readers::Readers;
-use crate::unread::queue::review::{Effort, Holdings, Positions, Verdict};
+use crate::unread::queue::review::{Effort, Positions, Verdict};
 use crate::unread::queue::selection::Selection;
 use crate::unread::reader::{ReaderKind, name_of};
 use crate::unread::report_losses;
@@ -270,7 +271,7 @@ impl Round<'_> {
             holdings.add(partition, old.into_iter());
         }
         let Some(end) = end else { return Some(()) };
-        for (reader, _) in holdings.holders() {
+        for reader in holdings.holders() {
             losses.deleted.name(&name_of(&readers.all[reader].0));
         }
         if !losses.deleted.readers.is_empty() {
@@ -288,8 +289,9 @@ impl Round<'_> {
             *readers = self.list().await?;
             self.review(readers, Effort::Full).await?;
             if let excess @ 1.. = self.excess(readers) {
-                self.end_sessions(readers, &self.holdings(readers).largest(excess))
-                    .await?;
+                let in_log = self.estimate_in_log(readers).await;
+                let largest = self.holdings(readers).largest(excess, &in_log);
+                self.end_sessions(readers, &largest).await?;
             }
         }
         Some(())
@@ -340,7 +342,9 @@ impl Round<'_> {
         let usage = self.usage(readers);
         let is_near = self.limits(usage).is_near(usage);
         let count = if is_near {
-            self.holdings(readers).largest(1).len()
+            self.holdings(readers)
+                .largest(1, &Holdings::new(readers))
+                .len()
         } else {
             0
         };
@@ -359,7 +363,7 @@ impl Round<'_> {
 
     /// Whether ending a session can free anything.
     pub(super) fn has_largest(&self, readers: &Readers) -> bool {
-        !self.holdings(readers).largest(1).is_empty()
+        self.holdings(readers).candidates().next().is_some()
     }
 
     pub(super) fn usage(&self, readers: &Readers) -> Usage {
