@@ -15,7 +15,7 @@ use crate::context::COMMIT_TIMEOUT;
 /// How many partitions wait for their disk or the controller at once.
 const CONCURRENT_MAX: usize = 16;
 
-/// Delays the deletions of a source, so that an operator can notice a mistake. A new leader starts anew.
+/// Delays the deletions of a source, so that an operator can notice a mistake. A new leader waits again.
 #[derive(Debug, Default)]
 pub(super) struct DelayedDeletions {
     due: Offset,
