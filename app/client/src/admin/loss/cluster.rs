@@ -9,6 +9,7 @@ use highwater_metadata::settings::{
     BACKUP_STORE_KEYS, ENCRYPTION_KEY, StoreKeys, TIER_STORE_KEYS, UNREAD_SETTING,
 };
 use highwater_metadata::state::QUEUED_TOPIC;
+use highwater_protocol_admin::links::LinkStatus;
 
 use super::broker_levels::BrokerLevels;
 use super::{Change, CheckError, backlog, count, limit, retention};
@@ -16,10 +17,12 @@ use crate::admin::bridges;
 use crate::kafka::{Client, ClientError};
 
 const BACKUP_COUNT: &str = "backup.retention.count";
+const DELETION_DELAY: &str = "link.deletion.delay.ms";
 const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 
 /// The broker keys that can lose data, besides the defaults of [`retention::KEYS`].
-pub(super) const KEYS: [&str; 10] = [
+pub(super) const KEYS: [&str; 11] = [
+    DELETION_DELAY,
     BACKUP_COUNT,
     OFFSETS_RETENTION,
     ENCRYPTION_KEY,
@@ -58,6 +61,12 @@ pub(super) fn losses(client: &mut Client, changes: &[Change]) -> Result<Vec<Stri
                 "If stored sessions keep more unread messages than {UNREAD_SETTING} allows, the largest \
                  ones end."
             ));
+        }
+        let has_no_mirror =
+            |links: Vec<LinkStatus>| links.iter().all(|link| link.definition.is_push());
+        if lowered(DELETION_DELAY).is_some() && !client.links().is_ok_and(has_no_mirror) {
+            let loss = "Records that the source of a link has deleted are deleted here sooner.";
+            losses.insert(loss.to_owned());
         }
         if let Some(minutes) = lowered(OFFSETS_RETENTION) {
             losses.extend(of_offsets(client, minutes)?);
