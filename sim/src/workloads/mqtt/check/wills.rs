@@ -39,15 +39,18 @@ pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
             (connection.served..=published).contains(death) && !own.is_undisturbed(*death..*death)
         }) || history.mqtt().may_be_fenced(index, published)
             || published > connection.served + RECOVERY_TIME);
+    // `mqtt.max.unread.bytes` ends a session, and with it the delay.
+    let named = history.mqtt().ended_by_limit.get(&connection.client_id);
+    let has_exceeded_limit = named.is_some_and(|at| *at <= published);
     let property = if published < connection.served
         && !exemptions.excuses(
             Exemption::OwnerUnreachable,
             history.mqtt().may_be_fenced(index, published),
         ) {
         "no early will: a will is not published while its connection is served"
-    } else if is_early(history, index, published) {
+    } else if !has_exceeded_limit && is_early(history, index, published) {
         "will delay: a will is not published before its delay has passed or its session has ended"
-    } else if is_in_grace_period(history, index, published) {
+    } else if !has_exceeded_limit && is_in_grace_period(history, index, published) {
         "will grace period: a drain publishes no will before its client can reconnect"
     } else if is_discarded && !exemptions.excuses(Exemption::SessionNotSaved, is_unsaved) {
         "discarded will: a will is not published after a normal DISCONNECT"
