@@ -162,7 +162,9 @@ fn check_wills(run: &Run, mqtt: &MqttHistory) -> Result<(), Failure> {
         let is_back = later
             .filter_map(|it| it.accepted)
             .any(|at| at + DRIFT_MAX < connection.last_served() + mqtt.will_grace);
-        if is_contested || !is_back {
+        // So does the end of a session that has exceeded `mqtt.max.unread.bytes`.
+        let is_ended = mqtt.ended_by_limit.get(id).is_some_and(|at| *at <= ended);
+        if is_contested || is_ended || !is_back {
             continue;
         }
         let will = &mqtt.messages[will];

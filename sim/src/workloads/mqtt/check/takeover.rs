@@ -44,6 +44,11 @@ pub fn check(history: &History, exemptions: &Exemptions, index: usize) -> Result
         return Ok(());
     };
     let is_taken_over = reason == Some(ReasonCode::SESSION_TAKEN_OVER);
+    // `mqtt.max.unread.bytes` also ends a session whose client is connected.
+    let named = history.mqtt().ended_by_limit.get(&connection.client_id);
+    if named.is_some_and(|at| *at <= ended) {
+        return Ok(());
+    }
     if faults.of(connection).may_affect(connection.opened..ended) {
         let is_alone = history.mqtt().rivals(index).next().is_none();
         if !(is_taken_over && is_alone) {
