@@ -117,7 +117,7 @@ pub(crate) fn unlimited_from(
 
 /// The offset of `key` from which compaction keeps tombstones. A link that drops its oldest records
 /// counts too, because it could not count a tombstone as missed.
-pub(crate) fn first_uncopied(ctx: &BrokerContext, key: TopicIdPartition) -> Offset {
+pub(crate) fn tombstones_kept_from(ctx: &BrokerContext, key: TopicIdPartition) -> Offset {
     lowest_position(ctx, key, |_| true)
 }
 

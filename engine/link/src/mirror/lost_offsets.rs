@@ -29,7 +29,7 @@ pub(super) struct Source<'a> {
     pub(super) groups: &'a SourceGroups,
 }
 
-/// Removes the offsets that the link has written, and that `source` no longer has.
+/// Removes each group offset that the link has copied and that `source` lacks.
 pub(super) async fn remove(
     context: &LinkContext,
     source: &Source<'_>,

@@ -11,7 +11,7 @@ use highwater_runtime::{Backoff, info, warn};
 use super::{Attempt, Outcome, PartitionJob};
 use crate::base::catalog::TopicEntry;
 use crate::base::context::BrokerContext;
-use crate::base::known_readers::first_uncopied;
+use crate::base::known_readers::tombstones_kept_from;
 
 /// The log cleaner of one broker.
 pub(crate) struct LogCleaner {
@@ -90,7 +90,7 @@ pub(crate) fn cleaning_hold(ctx: &BrokerContext, partition: &Partition) -> Clean
     let retention_ms = compaction.map_or(0, |config| config.delete_retention_ms);
     CleaningHold {
         first_uncleanable: ctx.frontends.retention_limit(partition.key()),
-        first_uncopied: first_uncopied(ctx, partition.key()),
+        first_uncopied: tombstones_kept_from(ctx, partition.key()),
         downtime_ms: ctx.peer_clocks.downtime_ms(retention_ms),
     }
 }

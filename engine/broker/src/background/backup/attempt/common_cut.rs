@@ -83,8 +83,11 @@ impl Attempt<'_> {
             Ok(jobs) if is_intact && self.has_same_leaders(&before, &jobs).await => Ok(jobs),
             failed => {
                 runtime.sleep(PAUSE_FACTOR * took.min(CALL_TIMEOUT)).await;
-                let changed =
-                    || PeerRejection::unavailable("a transaction or a leader came between");
+                let changed = || {
+                    PeerRejection::unavailable(
+                        "a transaction committed or a leader changed while the end offsets were read",
+                    )
+                };
                 Err(failed.err().unwrap_or_else(changed))
             }
         }
