@@ -93,6 +93,12 @@ impl LocalLog {
 }
 
 impl SegmentScrub {
+    /// How many bytes it has read.
+    #[must_use]
+    pub fn read_len(&self) -> u64 {
+        self.at
+    }
+
     /// Reads and verifies the next MiB without blocking the executor on I/O. Returns `Some` after
     /// the last chunk if every frame is valid.
     ///

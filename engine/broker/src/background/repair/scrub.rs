@@ -210,10 +210,12 @@ pub(super) async fn verify_segment(
     let is_unchanged = || partition.segment(no).sealed_range() == Some(from..end);
     // An open file keeps the disk space of a deleted segment, and a truncated one is not corrupt.
     while is_unchanged() {
+        let before = reading.read_len();
         if let Some(result) = reading.step().await.transpose() {
             return is_unchanged().then_some(result);
         }
-        ctx.runtime.sleep(pace).await;
+        let len = (reading.read_len() - before) as u32;
+        ctx.runtime.sleep(pace * len / (1 << 20)).await;
     }
     None
 }
