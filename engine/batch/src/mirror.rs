@@ -64,6 +64,8 @@ pub struct Span {
     pub leader_epoch: Option<LeaderEpoch>,
     /// Its size in bytes.
     pub wire_len: usize,
+    /// Whether it has fewer records than offsets.
+    pub has_gaps: bool,
 }
 
 /// The complete batches in `records`, the records field of one partition in a Fetch response. Ends
@@ -79,6 +81,7 @@ pub fn spans(mut records: &[u8]) -> impl Iterator<Item = Result<Span, MirrorErro
                 offsets,
                 leader_epoch: LeaderEpoch::from_wire(header.leader_epoch),
                 wire_len: header.wire_len(),
+                has_gaps: header.record_count <= header.last_offset_delta,
             }
         }))
     })

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use highwater_types::{
     BatchDigest, LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkProgress,
-    LinkSasl, LinkTls, LossTally, MissedOffsets, MqttLosses, NamePatterns, Offset, ProducerBatches,
-    ProducerIdAndEpoch, PullProgress, PullStop, PushProgress, ReaderLosses, Secret, SourceEpoch,
-    StoredProgress,
+    LinkSasl, LinkTls, LossTally, MissedOffsets, MqttLosses, NamePatterns, Offset, Omission,
+    ProducerBatches, ProducerIdAndEpoch, PullProgress, PullStop, PushProgress, ReaderLosses,
+    Secret, SourceEpoch, StateKind, StoredProgress,
 };
 
 use crate::{BadReason, Field, Input, Output, converted, fields, tagged};
@@ -120,10 +120,51 @@ fields!(StoredProgress {
     progress: LinkProgress,
 });
 
-tagged!(LinkProgress {
-    1 Push(progress),
-    2 Pull(progress),
-});
+/// Cluster level 3 adds the tag 3, for the progress of a pull link with two more fields.
+impl Field for LinkProgress {
+    const LEN_MIN: usize = 1;
+
+    fn put(&self, out: &mut Output) {
+        match self {
+            Self::Push(push) => {
+                1_u8.put(out);
+                push.put(out);
+            }
+            Self::Pull(pull) => {
+                (if pull.needs_level_3() { 3_u8 } else { 2 }).put(out);
+                pull.source_epochs.put(out);
+                pull.source_leader_epoch.put(out);
+                (pull.missed_count, pull.counted_end).put(out);
+                pull.stop.put(out);
+                if pull.needs_level_3() {
+                    (pull.backlog_end, pull.complete_ms).put(out);
+                }
+            }
+        }
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        match u8::take(input)? {
+            1 => Field::take(input).map(Self::Push),
+            tag @ (2 | 3) => {
+                let mut pull = PullProgress {
+                    source_epochs: Field::take(input)?,
+                    source_leader_epoch: Field::take(input)?,
+                    missed_count: Field::take(input)?,
+                    counted_end: Field::take(input)?,
+                    stop: Field::take(input)?,
+                    ..PullProgress::default()
+                };
+                if tag == 3 {
+                    (pull.backlog_end, pull.complete_ms) = Field::take(input)?;
+                }
+                let is_canonical = pull.needs_level_3() == (tag == 3);
+                (is_canonical.then_some(Self::Pull(pull))).ok_or(BadReason::Tag(tag))
+            }
+            tag => Err(BadReason::Tag(tag)),
+        }
+    }
+}
 
 fields!(PushProgress {
     position: Offset,
@@ -148,14 +189,6 @@ fields!(BatchDigest {
     crc: u32,
 });
 
-fields!(PullProgress {
-    source_epochs: Vec<SourceEpoch>,
-    source_leader_epoch: Option<LeaderEpoch>,
-    missed_count: u64,
-    counted_end: Offset,
-    stop: Option<PullStop>,
-});
-
 fields!(SourceEpoch {
     epoch: Option<LeaderEpoch>,
     start: Offset,
@@ -166,4 +199,14 @@ tagged!(PullStop {
     1 Truncated { offset },
     2 Recreated,
     3 HasOwnRecords,
+    4 MissedTombstones,
+});
+
+converted!(StateKind, u8, |kind| *kind as u8, |code| {
+    Self::ALL.get(usize::from(*code)).copied()
+});
+
+fields!(Omission {
+    kind: StateKind,
+    detail: String,
 });

@@ -73,13 +73,15 @@ impl Flags {
     pub const APPEND_TIME: u16 = 1 << 6;
     /// Set if the record came from an MQTT client, clear if from a Kafka client.
     pub const ORIGIN_MQTT: u16 = 1 << 7;
+    /// The source of a pull link had the record before the link began. From cluster level 3 on.
+    pub const BACKLOG: u16 = 1 << 8;
 
     /// The mask of per-frame flags.
     pub(crate) const OF_FRAME: u16 =
         Self::NULL_KEY | Self::NULL_VALUE | Self::HEADERS | Self::FIRST_OF_BATCH;
     /// The mask of flags that all frames of a batch share.
     pub(crate) const OF_BATCH: u16 =
-        Self::TRANSACTIONAL | Self::CONTROL | Self::APPEND_TIME | Self::ORIGIN_MQTT;
+        Self::TRANSACTIONAL | Self::CONTROL | Self::APPEND_TIME | Self::ORIGIN_MQTT | Self::BACKLOG;
 
     /// Whether every bit of `bits` is set.
     #[must_use]

@@ -202,20 +202,34 @@ impl StagedBatch {
     pub fn stamp_append_time(&mut self, now_ms: i64) {
         self.facts.max_timestamp = now_ms;
         self.facts.attributes |= BatchFacts::APPEND_TIME;
+        self.stamp(Flags::APPEND_TIME, Some(now_ms));
+    }
+
+    /// Sets [`Flags::BACKLOG`] on all frames.
+    pub fn mark_backlog(&mut self) {
+        self.stamp(Flags::BACKLOG, None);
+    }
+
+    /// Adds `flag` to all frames, and gives them `timestamp` if there is one.
+    fn stamp(&mut self, flag: u16, timestamp: Option<i64>) {
         let mut start = 0;
         while start < self.frames.len() {
             let frame = &mut self.frames[start..];
             let flags = u16::from_be_bytes([frame[at::FLAGS], frame[at::FLAGS + 1]]);
-            let flags = flags | Flags::APPEND_TIME;
+            let flags = flags | flag;
             frame[at::FLAGS..at::TIMESTAMP].copy_from_slice(&flags.to_be_bytes());
-            frame[at::TIMESTAMP..at::DATA_CRC].copy_from_slice(&now_ms.to_be_bytes());
+            if let Some(timestamp) = timestamp {
+                frame[at::TIMESTAMP..at::DATA_CRC].copy_from_slice(&timestamp.to_be_bytes());
+            }
             let (frame_len, data_at) = frame_lens(frame);
             let frame_crc = frame::frame_crc(&frame[..data_at]);
             frame[at::FRAME_CRC..at::KEY_LEN].copy_from_slice(&frame_crc.to_be_bytes());
             start += frame_len;
         }
-        // All timestamp deltas are now 0.
-        self.facts.wire_len = self.compute_wire_len();
+        if timestamp.is_some() {
+            // All timestamp deltas are now 0.
+            self.facts.wire_len = self.compute_wire_len();
+        }
         if let Some(seed) = self.seed.take() {
             let base = Offset(offset_of(&self.frames).0 - u64::from(self.facts.base_delta));
             self.assign(seed, base, self.facts.leader_epoch);

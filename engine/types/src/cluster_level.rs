@@ -15,7 +15,7 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
     (
         ClusterLevel::UPTIME,
         "0.3.0",
-        "Time in which the cluster did not run does not count for retention. Default limits keep what MQTT sessions and bridges wait for. Health reports backlogs on every broker, and losses until they are acknowledged. A backup has no partial transactions. A pull link removes the group offsets that its source has deleted.",
+        "Time in which the cluster did not run does not count for retention. Default limits keep what MQTT sessions and bridges wait for. Health reports backlogs on every broker, and losses until they are acknowledged. A backup has no partial transactions. A backup has the links. A pull link copies share groups, removes the group offsets that its source has deleted, notices lost tombstones, and delivers no old records as live MQTT messages. A push link copies raised limits.",
     ),
 ];
 
@@ -30,6 +30,9 @@ impl ClusterLevel {
     pub const COMMON_CUT: Self = Self(3);
     /// The level with the setting and the requests by which a pull link follows deletions.
     pub const MIRRORED_DELETIONS: Self = Self(3);
+    /// The level at which links copy share groups, mark their backlog, notice lost tombstones and changed
+    /// limits, and are part of backups.
+    pub const WHOLE_COPIES: Self = Self(3);
     /// The highest level of this release.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
     /// The next level, as the tests of rolling upgrades imagine it: it adds one group setting and

@@ -13,6 +13,7 @@ mod escape;
 mod fair_usage;
 mod fetch_result;
 mod ids;
+mod inventory;
 mod isr_change;
 mod knob;
 mod link;
@@ -58,6 +59,7 @@ pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};
 pub use ids::{
     BrokerId, LeaderEpoch, ProducerEpoch, RoutingEpoch, SegmentNo, TopicId, TopicPartition,
 };
+pub use inventory::{CopyMethod, Coverage, Omission, StateKind};
 pub use isr_change::IsrChange;
 pub use knob::{Knob, KnobValue, override_knobs};
 pub use link::{

@@ -133,7 +133,23 @@ impl LinkDefinition {
         !name.starts_with("__") && self.topics.matches(name)
     }
 
-    /// A copy for responses, in which the password and the private key are empty.
+    /// Whether this is a pull link that begins to mirror the topic `name`. If that `stores_mqtt` messages
+    /// here, a mirror stops the local devices, so the pattern `*` is not enough.
+    #[must_use]
+    pub fn would_mirror(&self, name: &str, stores_mqtt: bool) -> bool {
+        let is_asked_for = |pattern: &str| pattern != "*" && is_match(pattern, name);
+        !self.is_push()
+            && self.selects_topic(name)
+            && (!stores_mqtt || self.topics.including().any(is_asked_for))
+    }
+
+    /// Whether it has a password or a private key.
+    #[must_use]
+    pub fn has_secrets(&self) -> bool {
+        self.login.sasl.is_some() || self.login.tls.as_ref().is_some_and(|tls| tls.key.is_some())
+    }
+
+    /// A copy for responses and backups, in which the password and the private key are empty.
     #[must_use]
     pub fn without_secrets(&self) -> Self {
         let mut shown = self.clone();
@@ -164,9 +180,14 @@ impl NamePatterns {
     /// Whether some pattern includes `name`, and none excludes it.
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
+        self.including().any(|pattern| is_match(pattern, name)) && !self.excludes(name)
+    }
+
+    /// Whether a pattern with a leading `!` matches `name`.
+    #[must_use]
+    pub fn excludes(&self, name: &str) -> bool {
         let mut excluding = self.0.iter().filter_map(|text| text.strip_prefix('!'));
-        self.including().any(|pattern| is_match(pattern, name))
-            && !excluding.any(|pattern| is_match(pattern, name))
+        excluding.any(|pattern| is_match(pattern, name))
     }
 
     /// The patterns without a leading `!`.

@@ -83,6 +83,19 @@ pub struct PullProgress {
     pub counted_end: Offset,
     /// Set once the partition no longer continues the source's log.
     pub stop: Option<PullStop>,
+    /// The source's high watermark at the first contact. From level 3 on.
+    pub backlog_end: Offset,
+    /// For a compacted topic: a time of this cluster's clock, in ms since the Unix epoch, from which on
+    /// the source keeps the tombstones that are not copied for `delete.retention.ms`. From level 3 on.
+    pub complete_ms: Option<i64>,
+}
+
+impl PullProgress {
+    /// Whether it has fields that cluster level 2 lacks.
+    #[must_use]
+    pub fn needs_level_3(&self) -> bool {
+        self.backlog_end > Offset::ZERO || self.complete_ms.is_some()
+    }
 }
 
 /// Says from which leader epoch of the source the offsets from `start` on were copied (KIP-320). It
@@ -110,4 +123,6 @@ pub enum PullStop {
     Recreated,
     /// The local partition has records that are not from the source.
     HasOwnRecords,
+    /// The source's compaction may have removed tombstones before they were copied. From level 3 on.
+    MissedTombstones,
 }
