@@ -83,7 +83,14 @@ fn response(input: &[u8]) -> bool {
         ListGroupsRequest,
         DescribeGroupsRequest,
         ConsumerGroupDescribeRequest,
-        OffsetFetchRequest
+        OffsetFetchRequest,
+        DescribeShareGroupOffsetsRequest,
+        ReadShareGroupStateRequest,
+        DescribeAclsRequest,
+        DescribeUserScramCredentialsRequest,
+        DescribeClientQuotasRequest,
+        ListConfigResourcesRequest,
+        IncrementalAlterConfigsRequest
     );
     unreachable!("add the response of API {key} here")
 }

@@ -82,6 +82,7 @@ fn the_messages_of_level_3_have_their_golden_bytes() {
         mqtt::queued().concat(),
         links::dropping(),
         links::lost_offsets().concat(),
+        links::whole_copies().concat(),
         remote::common_cut().concat(),
     ]
     .concat();

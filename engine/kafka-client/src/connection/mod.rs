@@ -12,14 +12,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use highwater_protocol_kafka::message::guard::response_versions;
 use highwater_runtime::task::{LocalBoxFuture, Notify};
 use highwater_runtime::{NetError, Runtime};
 use kafka_protocol::protocol::Request;
 
 use self::patience::Patience;
-use self::state::Shared;
-use crate::session::{common, unsupported};
+use self::state::{Outgoing, Shared};
+use crate::session::{Call, common, unsupported};
 use crate::{ClientError, ClientOptions, Dialer, METADATA_MAX};
 
 /// Version 4 is the first that can ask for a topic without creating it.
@@ -122,6 +123,23 @@ impl Connection {
             Ok(version) => self.send(request, version, Duration::ZERO),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
+    }
+
+    /// Like [`Connection::call`], for bytes that are no request of Kafka's. `encode` gets the correlation
+    /// id, and returns them with their length prefix. The response is its body after that id.
+    ///
+    /// # Errors
+    /// As for [`Connection::send`].
+    pub fn call_encoded(
+        &self,
+        encode: impl FnOnce(i32) -> Vec<Bytes>,
+    ) -> LocalBoxFuture<'static, Result<Bytes, ClientError>> {
+        let expected = self.shared().state.borrow_mut().session.next_response(0);
+        let parts = encode(expected.correlation_id);
+        let (outgoing, response) = Outgoing::new(Call { parts, expected }, Duration::ZERO, Ok);
+        self.shared().enqueue(outgoing);
+        let this = self.clone();
+        Box::pin(async move { this.shared().response(response).await })
     }
 
     /// Whether every further request fails.

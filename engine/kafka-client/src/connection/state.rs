@@ -65,6 +65,31 @@ pub(super) struct Awaited {
 /// Receives a response, which is counted until the caller takes it.
 pub(super) type Pending<T> = oneshot::Receiver<(T, Counted)>;
 
+impl Outgoing {
+    pub(super) fn new<T: 'static>(
+        Call { parts, expected }: Call,
+        wait: Duration,
+        decode: impl FnOnce(Bytes) -> Result<T, SessionError> + 'static,
+    ) -> (Self, Pending<T>) {
+        let (sender, receiver) = oneshot::channel();
+        let deliver = move |body: Bytes, counted: Counted| -> Result<i32, SessionError> {
+            let response = decode(body)?;
+            let throttle_ms = throttle_time_ms(&response);
+            // The caller may have given up.
+            let _ = sender.send((response, counted));
+            Ok(throttle_ms)
+        };
+        let awaited = Awaited {
+            expected,
+            request_len: parts.iter().map(Bytes::len).sum(),
+            wait,
+            sent_at: Duration::ZERO,
+            deliver: Box::new(deliver),
+        };
+        (Self { parts, awaited }, receiver)
+    }
+}
+
 impl Shared {
     pub(super) fn new(endpoint: &Rc<Endpoint>, address: &str) -> Self {
         let state = State {
@@ -110,23 +135,8 @@ impl Shared {
         decode: impl FnOnce(Bytes) -> Result<T, SessionError> + 'static,
     ) -> Result<(Outgoing, Pending<T>), ClientError> {
         let call = self.state.borrow_mut().session.request(request, version);
-        let Call { parts, expected } = call.map_err(|error| self.error(error))?;
-        let (sender, receiver) = oneshot::channel();
-        let deliver = move |body: Bytes, counted: Counted| -> Result<i32, SessionError> {
-            let response = decode(body)?;
-            let throttle_ms = throttle_time_ms(&response);
-            // The caller may have given up.
-            let _ = sender.send((response, counted));
-            Ok(throttle_ms)
-        };
-        let awaited = Awaited {
-            expected,
-            request_len: parts.iter().map(Bytes::len).sum(),
-            wait,
-            sent_at: Duration::ZERO,
-            deliver: Box::new(deliver),
-        };
-        Ok((Outgoing { parts, awaited }, receiver))
+        let call = call.map_err(|error| self.error(error))?;
+        Ok(Outgoing::new(call, wait, decode))
     }
 
     pub(super) fn enqueue(&self, outgoing: Outgoing) {
@@ -238,7 +248,13 @@ fn throttle_time_ms(response: &dyn Any) -> i32 {
         ListGroupsResponse,
         DescribeGroupsResponse,
         ConsumerGroupDescribeResponse,
-        OffsetFetchResponse
+        OffsetFetchResponse,
+        DescribeShareGroupOffsetsResponse,
+        DescribeAclsResponse,
+        DescribeUserScramCredentialsResponse,
+        DescribeClientQuotasResponse,
+        ListConfigResourcesResponse,
+        IncrementalAlterConfigsResponse
     );
     0
 }

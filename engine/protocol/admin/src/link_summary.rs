@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_types::{LinkDefinition, LinkDirection, NamePatterns};
 use serde::Serialize;
 
-use crate::links::{BrokerLinkStatus, LinkProblem, LinkStatus, PartitionLinkStatus};
+use crate::links::{BrokerLinkStatus, LinkProblem, LinkStatus, PAUSED, PartitionLinkStatus};
 
 /// The state of a link. If several apply, it is the last of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,8 @@ pub enum LinkState {
     Blocked,
     /// Requests to the other cluster fail on some broker.
     Failing,
+    /// It was restored from a backup, and sends no request until an operator resumes it.
+    Paused,
 }
 
 impl LinkState {
@@ -29,6 +31,7 @@ impl LinkState {
             Self::Incomplete => "incomplete",
             Self::Blocked => "blocked",
             Self::Failing => "failing",
+            Self::Paused => "paused",
         }
     }
 
@@ -119,7 +122,9 @@ impl<'a> LinkSummary<'a> {
                 failures.entry(failure).or_default().push(report.broker.0);
             }
         }
-        let state = if !failures.is_empty() {
+        let state = if failures.contains_key(PAUSED) {
+            LinkState::Paused
+        } else if !failures.is_empty() {
             LinkState::Failing
         } else if problems.iter().any(|(_, problem)| problem.needs_operator) {
             LinkState::Blocked

@@ -1,7 +1,11 @@
 //! The requests of `highwater link`, and the status of a link.
 
 use highwater_protocol_peer::{encoded, message};
-use highwater_types::{BrokerId, LinkDefinition, Offset};
+use highwater_types::{BrokerId, CopyMethod, LinkDefinition, Offset, Omission};
+
+/// The [`BrokerLinkStatus::failure`] of a link that sends no requests.
+pub const PAUSED: &str = "the link is paused, because it was restored from a backup. Once the original \
+    cluster no longer runs it, use `highwater link resume`";
 
 message! {
     /// Tries the connection to the other cluster, and adds the link.
@@ -43,6 +47,58 @@ message! {
         /// The record's offset, from [`LinkProblem::rejected_offset`].
         pub offset: Offset,
     } -> ();
+
+    /// Compares this cluster with the source of a pull link, for all but the progress of the copy.
+    key 465, version 1: CompareLink {
+        /// The name of the link.
+        pub name: String,
+    } -> Comparison;
+
+    /// Like [`SkipLinkRecord`], and also for the later records that the partition has now and that are
+    /// rejected with the same error. A new leader forgets that. From level 3 on.
+    key 466, version 1: SkipLinkRecords(pub SkipLinkRecord) -> ();
+}
+
+encoded! {
+    /// The response to [`CompareLink`].
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct Comparison {
+        /// Whether the source is known to be a Highwater.
+        pub is_standby: bool,
+        /// What the source has, this cluster lacks, and the link will not copy.
+        pub missing: Vec<Omission>,
+        /// What could not be compared, and why.
+        pub unknown: Vec<Omission>,
+        /// The records that the source has deleted, and that wait for `link.deletion.delay.ms` here.
+        pub deletions: Vec<PendingDeletion>,
+    }
+}
+
+encoded! {
+    /// The first offsets of a mirrored partition, which its source no longer has.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct PendingDeletion {
+        /// The name of the topic.
+        pub topic: String,
+        /// The index of the partition.
+        pub partition: u32,
+        /// The log start offset here.
+        pub start: Offset,
+        /// The log start offset after the deletion.
+        pub end: Offset,
+    }
+}
+
+impl Comparison {
+    /// The column of the inventory that applies.
+    #[must_use]
+    pub fn method(&self) -> CopyMethod {
+        if self.is_standby {
+            CopyMethod::Standby
+        } else {
+            CopyMethod::Mirror
+        }
+    }
 }
 
 encoded! {

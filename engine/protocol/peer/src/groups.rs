@@ -49,6 +49,10 @@ message! {
         /// The offsets.
         pub groups: Vec<GroupPartitions>,
     } -> ();
+
+    /// Like [`CopyGroupOffsets`], for the start offsets of share groups. They have no metadata strings, and
+    /// do not expire. From level 3 on.
+    key 54, version 1: CopyShareOffsets(pub CopyGroupOffsets) -> Vec<CopyOutcome>;
 }
 
 encoded! {

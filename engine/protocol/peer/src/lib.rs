@@ -20,6 +20,7 @@ mod rebalance;
 mod remote;
 mod replication;
 mod request;
+mod retained;
 #[cfg(test)]
 #[path = "../../testing.rs"]
 mod testing;
@@ -38,8 +39,8 @@ pub use frame::{
     peer_frame_len,
 };
 pub use groups::{
-    CopyGroupOffsets, CopyOutcome, CopyRound, CreateOffsetsTopic, GroupOffsets, GroupPartitions,
-    ListCopiedOffsets, RemoveCopiedOffsets,
+    CopyGroupOffsets, CopyOutcome, CopyRound, CopyShareOffsets, CreateOffsetsTopic, GroupOffsets,
+    GroupPartitions, ListCopiedOffsets, RemoveCopiedOffsets,
 };
 pub use handlers::{Caller, Handlers, Pending};
 pub use hello::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
@@ -62,4 +63,5 @@ pub use replication::{
     ReplicaBudget, ReplicaFetch, ReportBudget, SegmentFetch,
 };
 pub use request::{AnyResponse, EncodedRequest, PeerRejection, Request, Response, ResponseBody};
+pub use retained::{ListRetainedGaps, ReadSourceRetained, SourceRetained};
 pub use upgrade::DescribeUpgrade;

@@ -48,9 +48,9 @@ message! {
         pub verification: Verification,
     } -> ();
 
-    /// Makes a transaction coordinator begin no commit for a few seconds. It responds once all commits
-    /// that have begun have their markers. From level 3 on.
-    key 44, version 1: HoldCommits(pub CommitHold) -> ();
+    /// Makes a transaction coordinator begin no commit for a few seconds. A repeat renews that. The
+    /// response is whether all commits that have begun have their markers. From level 3 on.
+    key 44, version 1: HoldCommits(pub CommitHold) -> bool;
 
     /// Ends the hold. The response is whether no commit has begun since it was requested.
     key 45, version 1: ReleaseCommits(pub CommitHold) -> bool;

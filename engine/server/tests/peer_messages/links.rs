@@ -134,6 +134,52 @@ pub(super) fn lost_offsets() -> Vec<Vec<Sample>> {
     ]
 }
 
+pub(super) fn whole_copies() -> Vec<Vec<Sample>> {
+    use highwater_protocol_peer::*;
+    let skip = SkipLinkRecord {
+        name: "l".into(),
+        topic: "t".into(),
+        partition: 3,
+        offset: Offset(4),
+    };
+    let comparison = Comparison {
+        is_standby: true,
+        missing: Vec::from_iter(StateKind::ALL.map(|kind| Omission::new(kind, kind.name()))),
+        unknown: vec![Omission::new(StateKind::Acls, "u")],
+        deletions: vec![highwater_protocol_admin::links::PendingDeletion {
+            topic: "t".to_owned(),
+            partition: 1,
+            start: Offset(2),
+            end: Offset(3),
+        }],
+    };
+    let copy = CopyGroupOffsets {
+        link: LinkId(5),
+        round: CopyRound {
+            term: 1,
+            sequence: 2,
+        },
+        partition: 3,
+        leader_epoch: LeaderEpoch(6),
+        groups: Vec::new(),
+        is_complete: false,
+    };
+    let (topic, from) = (TOPIC, Offset(7));
+    let page = SourceRetained {
+        frames: Bytes::from_static(b"f"),
+        end: Offset(8),
+        source_end: Offset(9),
+    };
+    vec![
+        exchange(CompareLink { name: "l".into() }, [comparison]),
+        exchange(SkipLinkRecords(skip.clone()), [()]),
+        exchange(SkipAllAtLeader(skip), [()]),
+        exchange(CopyShareOffsets(copy), [vec![CopyOutcome::Stored]]),
+        exchange(ReadSourceRetained { topic, from }, [None, Some(page)]),
+        exchange(ListRetainedGaps(LinkId(5)), [vec![PARTITION]]),
+    ]
+}
+
 fn push() -> LinkDefinition {
     LinkDefinition {
         direction: LinkDirection::Push {

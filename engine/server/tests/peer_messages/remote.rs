@@ -101,7 +101,7 @@ pub(super) fn common_cut() -> Vec<Vec<Sample>> {
         is_done: false,
     };
     vec![
-        exchange(HoldCommits(hold), [()]),
+        exchange(HoldCommits(hold), [true]),
         exchange(ReleaseCommits(hold), [true]),
         exchange(copy, [step]),
     ]

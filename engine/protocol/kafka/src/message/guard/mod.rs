@@ -74,12 +74,13 @@ fn walk_request(key: ApiKey, version: i16, body: &Bytes) -> Result<Walk<'_>, Mal
         elements: ELEMENTS_MAX,
         named_bytes: NAMED_BYTES_MAX,
     };
-    walk(schemas::of(key), key, version, body, limits)
+    let is_flexible = api::of(key).is_flexible(version);
+    walk(schemas::of(key), is_flexible, version, body, limits)
 }
 
 fn walk<'a>(
     schema: &'static schema::Struct,
-    key: ApiKey,
+    flexible: bool,
     version: i16,
     body: &'a Bytes,
     limits: Limits,
@@ -87,7 +88,7 @@ fn walk<'a>(
     let mut walk = Walk {
         reader: Reader::new(body),
         version,
-        flexible: api::of(key).is_flexible(version),
+        flexible,
         limits,
         cost: 0,
         elements: 0,

@@ -76,7 +76,9 @@ pub(super) fn check_response(
         elements: usize::MAX,
         named_bytes: usize::MAX,
     };
-    walk(layout.body, layout.key, version, body, limits).map(|walk| walk.reader.at())
+    // This broker may not serve the API itself.
+    let is_flexible = layout.key.request_header_version(version) >= 2;
+    walk(layout.body, is_flexible, version, body, limits).map(|walk| walk.reader.at())
 }
 
 #[cfg(test)]
@@ -135,6 +137,13 @@ mod tests {
             compare::<DescribeGroupsRequest>(),
             compare::<ConsumerGroupDescribeRequest>(),
             compare::<OffsetFetchRequest>(),
+            compare::<DescribeShareGroupOffsetsRequest>(),
+            compare::<ReadShareGroupStateRequest>(),
+            compare::<DescribeAclsRequest>(),
+            compare::<DescribeUserScramCredentialsRequest>(),
+            compare::<DescribeClientQuotasRequest>(),
+            compare::<ListConfigResourcesRequest>(),
+            compare::<IncrementalAlterConfigsRequest>(),
         ];
         assert!(response_apis().map(|(key, _)| key as i16).eq(compared));
     }

@@ -50,7 +50,7 @@ impl<'a> Sample<'a> {
     fn generate(&mut self, schema: &'static Struct, key: ApiKey, version: i16) -> Bytes {
         let mut writer = Writer {
             out: BytesMut::new(),
-            flexible: api::of(key).is_flexible(version),
+            flexible: key.request_header_version(version) >= 2,
             version,
             sample: self,
         };

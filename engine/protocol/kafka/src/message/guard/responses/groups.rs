@@ -4,10 +4,18 @@ use kafka_protocol::messages::consumer_group_describe_response::{
     DescribedGroup as ConsumerGroup, Member, TopicPartitions,
 };
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as ShareGroup,
+    DescribeShareGroupOffsetsResponsePartition as SharePartition,
+    DescribeShareGroupOffsetsResponseTopic as ShareTopic,
+};
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::read_share_group_state_response::{
+    PartitionResult, ReadStateResult, StateBatch,
 };
 
 use super::super::schema::{
@@ -122,3 +130,44 @@ const OFFSET_TOPIC: Struct = plain(&[
     ))),
 ]);
 const OFFSET: Struct = plain(&[always(I32), always(I64), since(5, I32), STRING, always(I16)]);
+
+pub(super) static SHARE_OFFSETS: Struct = plain(&[
+    always(I32),
+    always(array::<ShareGroup>(&Kind::Struct(&SHARE_GROUP))),
+]);
+static SHARE_GROUP: Struct = plain(&[
+    STRING,
+    always(array::<ShareTopic>(&Kind::Struct(&SHARE_TOPIC))),
+    always(I16),
+    STRING,
+]);
+static SHARE_TOPIC: Struct = plain(&[
+    STRING,
+    always(ID),
+    always(array::<SharePartition>(&Kind::Struct(&SHARE_PARTITION))),
+]);
+static SHARE_PARTITION: Struct = plain(&[
+    always(I32),
+    always(I64),
+    always(I32),
+    since(1, I64),
+    always(I16),
+    STRING,
+]);
+
+pub(super) static SHARE_STATES: Struct = plain(&[always(array::<ReadStateResult>(&Kind::Struct(
+    &STATE_TOPIC,
+)))]);
+static STATE_TOPIC: Struct = plain(&[
+    always(ID),
+    always(array::<PartitionResult>(&Kind::Struct(&STATE_PARTITION))),
+]);
+static STATE_PARTITION: Struct = plain(&[
+    always(I32),
+    always(I16),
+    STRING,
+    always(I32),
+    always(I64),
+    always(array::<StateBatch>(&Kind::Struct(&STATE_BATCH))),
+]);
+static STATE_BATCH: Struct = plain(&[always(I64), always(I64), always(I8), always(I16)]);

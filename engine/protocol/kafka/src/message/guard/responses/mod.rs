@@ -1,5 +1,6 @@
 //! The layouts of the responses that a broker reads as a client of another cluster.
 
+mod admin;
 mod data;
 mod groups;
 mod session;
@@ -25,7 +26,7 @@ const fn layout(key: ApiKey, versions: RangeInclusive<i16>, body: &'static Struc
     }
 }
 
-pub(super) static LAYOUTS: [Layout; 16] = [
+pub(super) static LAYOUTS: [Layout; 23] = [
     layout(ApiKey::ApiVersions, 0..=4, &session::API_VERSIONS),
     layout(ApiKey::SaslHandshake, 0..=1, &session::SASL_HANDSHAKE),
     layout(ApiKey::SaslAuthenticate, 0..=2, &session::SASL_AUTHENTICATE),
@@ -42,6 +43,21 @@ pub(super) static LAYOUTS: [Layout; 16] = [
     layout(ApiKey::DescribeGroups, 0..=6, &groups::DESCRIBE_GROUPS),
     layout(ApiKey::ConsumerGroupDescribe, 0..=1, &groups::CONSUMERS),
     layout(ApiKey::OffsetFetch, 1..=9, &groups::OFFSET_FETCH),
+    layout(
+        ApiKey::DescribeShareGroupOffsets,
+        0..=1,
+        &groups::SHARE_OFFSETS,
+    ),
+    layout(ApiKey::ReadShareGroupState, 0..=0, &groups::SHARE_STATES),
+    layout(ApiKey::DescribeAcls, 1..=3, &admin::ACLS),
+    layout(ApiKey::DescribeUserScramCredentials, 0..=0, &admin::USERS),
+    layout(ApiKey::DescribeClientQuotas, 0..=1, &admin::QUOTAS),
+    layout(ApiKey::ListConfigResources, 1..=1, &admin::CONFIG_RESOURCES),
+    layout(
+        ApiKey::IncrementalAlterConfigs,
+        0..=1,
+        &admin::ALTERED_CONFIGS,
+    ),
 ];
 
 /// The layout for the API with the wire key `key`.
