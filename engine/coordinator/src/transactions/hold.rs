@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A hold ends after this long, also if the controller that has asked for it is gone.
+/// A hold ends this long after its last request, also if the controller that has asked for it is gone.
 const HOLD_MS_MAX: u64 = 5_000;
 
 /// The latest hold of one coordinator. It is not stored, so a load breaks it.
@@ -19,11 +19,14 @@ pub(super) struct Hold {
 }
 
 impl Hold {
-    /// A repeated request changes nothing.
+    /// A repeated request renews the hold, unless that has ended.
     pub(super) fn begin(&mut self, id: u64, now_ms: u64) {
-        if self.id.replace(id) != Some(id) {
-            (self.is_broken, self.until_ms) = (false, now_ms + HOLD_MS_MAX);
+        let is_new = self.id.replace(id) != Some(id);
+        self.is_broken &= !is_new;
+        if is_new || now_ms < self.until_ms {
+            self.until_ms = now_ms + HOLD_MS_MAX;
         }
+        self.check();
     }
 
     /// Returns the transactional ids that may continue.
@@ -42,6 +45,7 @@ impl Hold {
             return None;
         }
         self.delayed.insert(Arc::clone(transactional_id));
+        self.check();
         Some(self.until_ms)
     }
 
@@ -51,5 +55,10 @@ impl Hold {
 
     pub(super) fn is_intact(&self, id: u64) -> bool {
         self.id == Some(id) && !self.is_broken
+    }
+
+    fn check(&self) {
+        let is_unused = self.until_ms == 0 && self.delayed.is_empty();
+        assert!(self.id.is_some() || is_unused, "{self:?}");
     }
 }

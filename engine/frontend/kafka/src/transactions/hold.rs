@@ -12,7 +12,7 @@ use highwater_protocol_peer::{
 use super::Transactions;
 use crate::KafkaFrontend;
 
-/// How long the commits that have begun may take. All others wait meanwhile.
+/// How long one request waits for the commits that have begun.
 const MARKERS_TIMEOUT: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
@@ -34,12 +34,12 @@ async fn begin(frontend: &KafkaFrontend, hold: CommitHold) -> Response<HoldCommi
     let (deadline, mut pause) = (runtime.mono() + MARKERS_TIMEOUT, FIRST_PAUSE);
     while (shard.read(TransactionCoordinator::is_committing)).map_err(PeerRejection::unavailable)? {
         if runtime.mono() >= deadline {
-            return Err(PeerRejection::unavailable("a commit lacks its markers"));
+            return Ok(false);
         }
         runtime.sleep(pause).await;
         pause += pause / 2;
     }
-    Ok(())
+    Ok(true)
 }
 
 fn shard_of(

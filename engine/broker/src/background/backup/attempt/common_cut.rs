@@ -6,6 +6,7 @@
 //! The earlier phases have copied nearly everything, so the hold and the rest of the copy are short.
 //! Nothing relies on the hold itself: if a commit begins or a leader changes, the cut is taken again.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
@@ -15,14 +16,19 @@ use highwater_metadata::state::TRANSACTIONS_TOPIC;
 use highwater_protocol_peer::{
     CommitHold, CopyPartition, Cut, HoldCommits, PeerRejection, ReleaseCommits, Request, Response,
 };
-use highwater_runtime::task::timeout;
+use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_types::{BrokerId, ClusterLevel, plant};
 
 use super::{Attempt, Copies, Job, OnOpenTransaction, Phase, Stop};
 
-/// How long the coordinators may take to respond, and the leaders to cut all their partitions.
+/// How long a coordinator may take to respond.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-const CUT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The first attempt ends if no step completes for this long, and each further one waits twice as long.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// It stays below the 30 seconds after which Kafka's clients repeat a request.
+const PATIENCE_MAX: Duration = Duration::from_secs(16);
+/// How often a hold is renewed. It lasts several times as long.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const CUTS_IN_FLIGHT_MAX: usize = 256;
 /// After a failed cut, commits run freely for this many times as long as it took.
 const PAUSE_FACTOR: u32 = 10;
@@ -40,7 +46,12 @@ impl Attempt<'_> {
     /// Extends `copies` to a common cut.
     pub(super) async fn copy_to_common_cut(&self, mut copies: Copies) -> Result<Copies, Stop> {
         for _ in 0..COPIES_MAX {
-            let mut jobs = self.retry(async || Ok(self.cut(&copies).await?)).await?;
+            let patience = Cell::new(PATIENCE);
+            let cut = async || {
+                let doubled = PATIENCE_MAX.min(2 * patience.get());
+                Ok(self.cut(&copies, patience.replace(doubled)).await?)
+            };
+            let mut jobs = self.retry(cut).await?;
             let cuts = Vec::from_iter(jobs.iter().map(|job| job.cut.get()));
             self.copy_each(&mut jobs, OnOpenTransaction::Wait).await?;
             let mut all = jobs.iter().zip(cuts);
@@ -59,20 +70,39 @@ impl Attempt<'_> {
         ))
     }
 
-    /// Returns a job with an exact cut for each partition, those with positions first.
-    async fn cut(&self, copies: &Copies) -> Result<Vec<Job>, PeerRejection> {
+    /// Returns a job with an exact cut for each partition, those with positions first. The commits wait
+    /// for as long as some step completes within `patience`.
+    async fn cut(&self, copies: &Copies, patience: Duration) -> Result<Vec<Job>, PeerRejection> {
         let runtime = &self.ctx.runtime;
         let (began, before) = (runtime.mono(), self.ctx.metadata.state());
         let holds = holds_of(&before, runtime.draw("backup.hold"))?;
-        let held = async {
-            let calls = holds
-                .iter()
-                .map(|(to, hold)| self.call(*to, HoldCommits(*hold)));
-            try_join_all(calls).await?;
-            let cut = timeout(runtime, CUT_TIMEOUT, self.cut_phases(copies)).await;
-            cut.ok_or_else(|| PeerRejection::unavailable("the leaders do not respond"))?
+        let advanced_at = Cell::new(began);
+        let advance = || advanced_at.set(runtime.mono());
+        let is_stalled = || runtime.mono() >= advanced_at.get() + patience;
+        let hold = async |(to, hold): &(BrokerId, CommitHold)| {
+            while !self.call(*to, HoldCommits(*hold)).await? {}
+            advance();
+            Ok::<_, PeerRejection>(())
         };
-        let jobs = held.await;
+        let held = async {
+            try_join_all(holds.iter().map(hold)).await?;
+            self.cut_phases(copies, &advance).await
+        };
+        let renewals = async {
+            while !is_stalled() {
+                let calls = (holds.iter()).map(|(to, hold)| self.call(*to, HoldCommits(*hold)));
+                let renew = async {
+                    runtime.sleep(RENEWAL_INTERVAL).await;
+                    join_all(calls).await;
+                };
+                timeout(runtime, 2 * RENEWAL_INTERVAL, renew).await;
+            }
+            Err(PeerRejection::unavailable(
+                "a commit lacks its markers, or a leader does not report its end offset",
+            ))
+        };
+        let (Either::First(jobs) | Either::Second(jobs)) =
+            select_biased(Box::pin(held), Box::pin(renewals)).await;
         let releases = holds
             .iter()
             .map(|(to, hold)| self.call(*to, ReleaseCommits(*hold)));
@@ -82,7 +112,7 @@ impl Attempt<'_> {
         match jobs {
             Ok(jobs) if is_intact && self.has_same_leaders(&before, &jobs).await => Ok(jobs),
             failed => {
-                runtime.sleep(PAUSE_FACTOR * took.min(CALL_TIMEOUT)).await;
+                runtime.sleep(PAUSE_FACTOR * took.min(PATIENCE_MAX)).await;
                 let changed = || {
                     PeerRejection::unavailable(
                         "a transaction committed or a leader changed while the end offsets were read",
@@ -93,7 +123,11 @@ impl Attempt<'_> {
         }
     }
 
-    async fn cut_phases(&self, copies: &Copies) -> Result<Vec<Job>, PeerRejection> {
+    async fn cut_phases(
+        &self,
+        copies: &Copies,
+        advance: &dyn Fn(),
+    ) -> Result<Vec<Job>, PeerRejection> {
         let mut all = Vec::new();
         let phases = [Phase::Positions, Phase::Records];
         plant!("backup-cuts-data-first" => let phases = [Phase::Records, Phase::Positions]);
@@ -104,6 +138,7 @@ impl Attempt<'_> {
             let cuts = stream::iter(&mut jobs).map(|job| self.cut_now(&state, job));
             (cuts
                 .buffer_unordered(CUTS_IN_FLIGHT_MAX)
+                .inspect_ok(|()| advance())
                 .try_collect::<()>())
             .await?;
             all.append(&mut jobs);
