@@ -60,6 +60,8 @@ tagged!(MetadataRecord {
     40 LinkProgressed { link, partitions },
     41 ClusterRan { period },
     42 ReaderLossesChanged { losses },
+    43 LinkPaused { id },
+    44 LinkLimitsSent { link, topic, limits },
     255 TestingMarker,
 });
 

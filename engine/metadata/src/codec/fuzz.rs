@@ -68,9 +68,31 @@ pub(super) fn level_3_records() -> Vec<MetadataRecord> {
         },
         acknowledged: [((highwater_types::LinkId(5), partition), 6)].into(),
     });
+    let (link, topic) = (LinkId(1), TopicId([8; 16]));
+    let progress = LinkProgress::Pull(PullProgress {
+        stop: Some(PullStop::MissedTombstones),
+        backlog_end: Offset(7),
+        complete_ms: Some(8),
+        ..PullProgress::default()
+    });
+    let stored = StoredProgress {
+        leader_epoch: LeaderEpoch(1),
+        sequence: 2,
+        progress,
+    };
     vec![
         MetadataRecord::ClusterRan { period },
         MetadataRecord::ReaderLossesChanged { losses },
+        MetadataRecord::LinkPaused { id: link },
+        MetadataRecord::LinkLimitsSent {
+            link,
+            topic,
+            limits: [("k".to_owned(), 9)].into(),
+        },
+        MetadataRecord::LinkProgressed {
+            link,
+            partitions: vec![(TopicIdPartition::new(topic, 0), stored)],
+        },
     ]
 }
 
@@ -377,6 +399,7 @@ pub(super) fn link_records() -> Vec<MetadataRecord> {
             missed_count: 3,
             counted_end: Offset(4),
             stop,
+            ..PullProgress::default()
         })
     });
     let sends = LinkDirection::Push {

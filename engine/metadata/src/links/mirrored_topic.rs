@@ -6,9 +6,10 @@ use crate::state::{AlterConfigError, CreatePartitionsError, CreateTopicError};
 use crate::{MetadataState, NewTopic, Topic};
 
 /// The topic settings that a pull link copies. Replication and storage settings are this cluster's own.
-pub const FOLLOWED_SETTINGS: [&str; 14] = [
+pub const FOLLOWED_SETTINGS: [&str; 15] = [
     "cleanup.policy",
     "delete.retention.ms",
+    "errors.deadletterqueue.group.enable",
     "max.compaction.lag.ms",
     "max.message.bytes",
     "message.timestamp.after.max.ms",
@@ -50,6 +51,8 @@ pub enum MirrorChange {
         /// The overrides to set, or with `None` to delete.
         settings: Vec<(String, Option<String>)>,
     },
+    /// Deletes a mirrored topic, so that the link copies it again.
+    Delete(TopicId),
 }
 
 /// Why a [`MirrorChange`] has changed nothing.

@@ -5,7 +5,7 @@ mod mirrored_topic;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_types::{
@@ -27,18 +27,35 @@ pub struct Mirror {
     pub source_id: TopicId,
 }
 
+/// The offsets of a mirrored MQTT partition in which the source may have had records that were not copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RetainedGap {
+    /// How the topic is mirrored.
+    pub mirror: Mirror,
+    /// The source has deleted all records below this offset.
+    pub deleted_end: Offset,
+    /// Its compaction may have removed some from there to this one.
+    pub end: Offset,
+}
+
 /// By topic, so that a commit copies only the topics that it changes.
 type Progress = BTreeMap<TopicId, Arc<BTreeMap<u32, StoredProgress>>>;
+
+/// The settings of a pushed topic with which a higher value keeps or accepts more records, by key.
+pub type SentLimits = BTreeMap<String, u64>;
 
 /// All links of the cluster. Cheap to clone.
 ///
 /// # Invariants
-/// Every mirror and every progress belongs to an existing link and an existing topic.
+/// Every mirror, progress and set of limits belongs to an existing link and an existing topic, and every
+/// paused link exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Links {
     links: BTreeMap<LinkId, Arc<Link>>,
     mirrors: Arc<BTreeMap<TopicId, Mirror>>,
     progress: BTreeMap<LinkId, Arc<Progress>>,
+    paused: BTreeSet<LinkId>,
+    sent_limits: Arc<BTreeMap<(TopicId, LinkId), SentLimits>>,
 }
 
 impl Links {
@@ -78,12 +95,45 @@ impl Links {
         topic.get(&partition.partition)
     }
 
+    /// Whether `link` was restored from a backup, and waits for an operator.
+    #[must_use]
+    pub fn is_paused(&self, link: LinkId) -> bool {
+        self.paused.contains(&link)
+    }
+
+    /// The limits of `topic` that the push link `link` has last dealt with.
+    #[must_use]
+    pub fn sent_limits(&self, link: LinkId, topic: TopicId) -> Option<&SentLimits> {
+        self.sent_limits.get(&(topic, link))
+    }
+
     pub(crate) fn set(&mut self, link: &Arc<Link>) {
         self.links.insert(link.id, Arc::clone(link));
+        self.paused.remove(&link.id);
+    }
+
+    pub(crate) fn pause(&mut self, link: LinkId) {
+        self.paused.insert(link);
+    }
+
+    pub(crate) fn set_sent_limits(&mut self, link: LinkId, topic: TopicId, limits: &SentLimits) {
+        Arc::make_mut(&mut self.sent_limits).insert((topic, link), limits.clone());
+    }
+
+    /// The links for a backup: without secrets, and paused, because the original may still be running.
+    pub(crate) fn for_backup(&self) -> Self {
+        let mut links = self.clone();
+        for link in links.links.values_mut() {
+            Arc::make_mut(link).definition = link.definition.without_secrets();
+        }
+        links.paused = self.links.keys().copied().collect();
+        links
     }
 
     pub(crate) fn remove(&mut self, id: LinkId) {
         self.links.remove(&id);
+        self.paused.remove(&id);
+        Arc::make_mut(&mut self.sent_limits).retain(|(_, link), _| *link != id);
         self.progress.remove(&id);
         Arc::make_mut(&mut self.mirrors).retain(|_, mirror| mirror.link != id);
     }
@@ -107,6 +157,11 @@ impl Links {
     pub(crate) fn remove_topic(&mut self, topic: TopicId) {
         if self.mirrors.contains_key(&topic) {
             Arc::make_mut(&mut self.mirrors).remove(&topic);
+        }
+        for link in self.links.keys() {
+            if self.sent_limits.contains_key(&(topic, *link)) {
+                Arc::make_mut(&mut self.sent_limits).remove(&(topic, *link));
+            }
         }
         for topics in self.progress.values_mut() {
             if topics.contains_key(&topic) {
@@ -142,10 +197,10 @@ impl Links {
         }
     }
 
-    /// The number of partitions with stored progress, over all links.
+    /// The number of partitions with stored progress and of topics with stored limits, over all links.
     pub(crate) fn progress_count(&self) -> usize {
         let topics = self.progress.values().flat_map(|topics| topics.values());
-        topics.map(|partitions| partitions.len()).sum()
+        self.sent_limits.len() + topics.map(|partitions| partitions.len()).sum::<usize>()
     }
 
     /// The records for a snapshot. They follow those of the topics.
@@ -172,6 +227,16 @@ impl Links {
                 partitions: partitions.collect(),
             }
         });
-        links.chain(mirrors).chain(progress)
+        let paused = self.paused.iter();
+        let paused = paused.map(|id| MetadataRecord::LinkPaused { id: *id });
+        let limits = self.sent_limits.iter();
+        let limits = limits.map(|((topic, link), limits)| MetadataRecord::LinkLimitsSent {
+            link: *link,
+            topic: *topic,
+            limits: limits.clone(),
+        });
+        (links.chain(mirrors).chain(progress))
+            .chain(paused)
+            .chain(limits)
     }
 }

@@ -379,7 +379,8 @@ impl Rules {
     }
 
     /// The rules that decide which names map to `topic`.
-    pub(super) fn deciding(&self, topic: &str) -> &[Rule] {
+    #[must_use]
+    pub fn deciding(&self, topic: &str) -> &[Rule] {
         let last = self.0.iter().rposition(|rule| *rule.topic == *topic);
         match topic {
             MESSAGES_TOPIC => &self.0,

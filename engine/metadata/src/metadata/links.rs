@@ -3,10 +3,11 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use highwater_types::{Link, LinkDefinition, LinkId, StoredProgress, TopicIdPartition};
+use highwater_types::{Link, LinkDefinition, LinkId, StoredProgress, TopicId, TopicIdPartition};
 
 use super::{CommitError, Metadata};
-use crate::links::LinkError;
+use crate::links::{LinkError, SentLimits};
+use crate::settings::Configs;
 use crate::state_machine::Draft;
 use crate::{MetadataRecord, MetadataState};
 
@@ -75,6 +76,56 @@ impl Metadata {
             draft.state().links().get(id).ok_or(LinkError::Changed)?;
             check(draft.state())?;
             draft.add(MetadataRecord::LinkRemoved { id });
+            Ok(())
+        };
+        self.run(command).await
+    }
+
+    /// Stores the limits of those `topics` that still exist, unless the link is gone.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn store_sent_limits(
+        &self,
+        link: LinkId,
+        topics: &[(TopicId, SentLimits)],
+    ) -> Result<(), CommitError<LinkError>> {
+        let command = |draft: &mut Draft<'_>| {
+            draft.state().links().get(link).ok_or(LinkError::Changed)?;
+            for (topic, limits) in topics.iter().cloned() {
+                if draft.state().topic_by_id(topic).is_some() {
+                    draft.add(MetadataRecord::LinkLimitsSent {
+                        link,
+                        topic,
+                        limits,
+                    });
+                }
+            }
+            Ok(())
+        };
+        self.run(command).await
+    }
+
+    /// Gives each of `groups` the settings that the pull link `link` has read at its source, as far as
+    /// [`MetadataState::copy_group_configs`] allows.
+    ///
+    /// # Errors
+    /// [`CommitError`], with [`LinkError::Changed`] if the link no longer is `link`.
+    pub async fn copy_group_configs(
+        &self,
+        link: &Link,
+        groups: &[(String, Configs)],
+    ) -> Result<(), CommitError<LinkError>> {
+        let command = |draft: &mut Draft<'_>| {
+            if draft.state().links().get(link.id).map(|stored| &**stored) != Some(link) {
+                return Err(LinkError::Changed);
+            }
+            for (group, configs) in groups {
+                let state = draft.state();
+                let layers = state.layers(self.broker(), self.statics());
+                let records = state.copy_group_configs(group, configs, &layers).records;
+                draft.add_all(records);
+            }
             Ok(())
         };
         self.run(command).await

@@ -93,6 +93,12 @@ impl Metadata {
                 }
                 Ok(records)
             }
+            MirrorChange::Delete(id) => match state.links().mirror(*id) {
+                Some(mirror) if mirror.link == link.id => {
+                    Ok(vec![state.delete_topic(*id).or(Err(MirrorError::Changed))?])
+                }
+                _ => Err(MirrorError::Changed),
+            },
         }
     }
 

@@ -273,6 +273,18 @@ impl MetadataState {
             MetadataRecord::LinkProgressed { link, partitions } => {
                 self.apply_progress(*link, partitions)?;
             }
+            MetadataRecord::LinkPaused { id } => {
+                self.links.get(*id).ok_or(Inconsistent::UnknownLink)?;
+                self.links.pause(*id);
+            }
+            MetadataRecord::LinkLimitsSent {
+                link,
+                topic,
+                limits,
+            } => {
+                self.check_linkable(*link, *topic)?;
+                self.links.set_sent_limits(*link, *topic, limits);
+            }
             MetadataRecord::BrokerRemoved { broker } => {
                 let unknown = Inconsistent::UnknownBroker { broker: *broker };
                 self.brokers.remove(broker).ok_or(unknown)?;

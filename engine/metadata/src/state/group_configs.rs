@@ -1,10 +1,13 @@
 //! The setting overrides of groups. As in Kafka, they are independent of the group's existence:
 //! they can be set before its first member joins, and they outlive its deletion.
 
+mod copied;
+
 use highwater_types::{FairUsage, Principal, Resource};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use self::copied::CopiedGroupConfigs;
 use super::MetadataState;
 use super::apply::{as_changes, configure};
 use super::configs::{ConfigOp, ConfigOwner, changes_of_ops, value_after, with_others_deleted};

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use highwater_types::{BrokerId, ClusterLevel, NodeRelease, UpgradeBlocker, UpgradeStatus, plant};
+use highwater_types::{
+    BrokerId, ClusterLevel, LinkProgress, NodeRelease, UpgradeBlocker, UpgradeStatus, plant,
+};
 use thiserror::Error;
 
 use super::{ConfigChange, MetadataRecord, MetadataState};
@@ -98,6 +100,15 @@ impl MetadataRecord {
             Self::LinkChanged { link } if link.definition.drops_oldest() => {
                 Some(ClusterLevel::KNOWN_READERS)
             }
+            Self::LinkPaused { .. } | Self::LinkLimitsSent { .. } => {
+                Some(ClusterLevel::WHOLE_COPIES)
+            }
+            Self::LinkProgressed { partitions, .. } => partitions
+                .iter()
+                .any(|(_, stored)| {
+                    matches!(&stored.progress, LinkProgress::Pull(pull) if pull.needs_level_3())
+                })
+                .then_some(ClusterLevel::WHOLE_COPIES),
             Self::TestingMarker => Some(ClusterLevel::TESTING),
             Self::TopicCreated { topic } => topic
                 .configs

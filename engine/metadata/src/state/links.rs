@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use highwater_types::{
-    Link, LinkDefinition, LinkId, LinkProgress, StoredProgress, TopicId, TopicIdPartition,
+    Link, LinkDefinition, LinkId, LinkProgress, Offset, StoredProgress, TopicId, TopicIdPartition,
 };
 
 use super::{Inconsistent, MetadataRecord, MetadataState, Topic};
-use crate::links::{LINKS_MAX, LinkError, Links, Mirror, changed_link, check_definition};
+use crate::links::{
+    LINKS_MAX, LinkError, Links, Mirror, RetainedGap, changed_link, check_definition,
+};
 
 impl MetadataState {
     /// The links to other clusters.
@@ -45,7 +47,30 @@ impl MetadataState {
     #[must_use]
     pub fn is_reserved_for_link(&self, name: &str) -> bool {
         let mut definitions = self.links.iter().map(|link| &link.definition);
-        definitions.any(|link| !link.is_push() && link.selects_topic(name))
+        let stores_mqtt = || self.mapping().rules().stores_in(name);
+        definitions.any(|link| link.would_mirror(name, stores_mqtt()))
+    }
+
+    /// The offsets of the mirrored MQTT partition `key` whose retained messages may be missing from its
+    /// records; `None` if there are none. Partition 0 also stands for the messages of deleted topics.
+    #[must_use]
+    pub fn retained_gap(&self, key: TopicIdPartition) -> Option<RetainedGap> {
+        let (mirror, topic) = (self.links.mirror(key.topic)?, self.topic_by_id(key.topic)?);
+        let LinkProgress::Pull(progress) = &self.links.progress(mirror.link, key)?.progress else {
+            return None;
+        };
+        let policy = topic.configs.get("cleanup.policy");
+        let compacted_end = policy
+            .filter(|policy| policy.contains("compact"))
+            .map_or(Offset::ZERO, |_| progress.backlog_end);
+        let gap = RetainedGap {
+            mirror,
+            deleted_end: progress.counted_end,
+            end: progress.counted_end.max(compacted_end),
+        };
+        let is_relevant =
+            progress.stop.is_none() && self.mapping().is_target(topic.id, &topic.name);
+        (is_relevant && (gap.end > Offset::ZERO || key.partition == 0)).then_some(gap)
     }
 
     /// Whether `new` may be stored for `link`: it is from the current leader of the partition, and is
@@ -101,13 +126,15 @@ impl MetadataState {
         topic: TopicId,
         mirror: Mirror,
     ) -> Result<(), Inconsistent> {
-        self.links
-            .get(mirror.link)
-            .ok_or(Inconsistent::UnknownLink)?;
-        self.topic_by_id(topic)
-            .ok_or(Inconsistent::UnknownTopic { id: topic })?;
+        self.check_linkable(mirror.link, topic)?;
         self.links.add_mirror(topic, mirror);
         Ok(())
+    }
+
+    pub(super) fn check_linkable(&self, link: LinkId, topic: TopicId) -> Result<(), Inconsistent> {
+        self.links.get(link).ok_or(Inconsistent::UnknownLink)?;
+        let known = self.topic_by_id(topic).map(drop);
+        known.ok_or(Inconsistent::UnknownTopic { id: topic })
     }
 
     pub(super) fn apply_progress(

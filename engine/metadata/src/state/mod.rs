@@ -70,6 +70,7 @@ pub use error::{
     AlterConfigError, AssignmentError, CreatePartitionsError, CreateTopicError, DeleteTopicError,
     NameError, UnknownTopic,
 };
+pub use group_configs::CopiedGroupConfigs;
 pub use leaderless::LeaderlessPartitions;
 pub use level::FinalizeError;
 pub(crate) use memory::MetadataGrowth;

@@ -294,6 +294,20 @@ pub enum MetadataRecord {
         /// Each replaces what was stored.
         partitions: Vec<(TopicIdPartition, StoredProgress)>,
     },
+    /// A link was restored from a backup. It sends no request until its next [`Self::LinkChanged`].
+    LinkPaused {
+        /// The link.
+        id: LinkId,
+    },
+    /// The other cluster of a push link needs no change for these limits of a local topic.
+    LinkLimitsSent {
+        /// The link.
+        link: LinkId,
+        /// The local topic.
+        topic: TopicId,
+        /// They replace the earlier ones.
+        limits: crate::links::SentLimits,
+    },
 }
 
 impl MetadataRecord {
@@ -331,6 +345,8 @@ impl MetadataRecord {
             | Self::ClockRestored { .. }
             | Self::ClusterRan { .. }
             | Self::ReaderLossesChanged { .. }
+            | Self::LinkPaused { .. }
+            | Self::LinkLimitsSent { .. }
             | Self::DeadLetterAuthorChanged { .. }
             | Self::TestingMarker
             | Self::GracePeriodGranted { .. }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::{
-    BackupState, LeaderEpoch, ObjectWriter, StoreToken, Tier, TopicId, TopicIdPartition,
-    Verification,
+    BackupState, ClusterLevel, LeaderEpoch, ObjectWriter, StoreToken, Tier, TopicId,
+    TopicIdPartition, Verification,
 };
 
 use super::{AlterConfigError, MetadataRecord, MetadataState, Topic};
@@ -179,6 +179,20 @@ impl MetadataState {
         self.remote.token.map_or(unstored, |state| state.token)
     }
 
+    /// The token with which the cluster has last claimed the store; `None` before the first, and during a
+    /// takeover.
+    #[must_use]
+    pub fn claimed_token(&self) -> Option<StoreToken> {
+        let claimed = self.remote.token.filter(|state| !state.is_taking_over);
+        claimed.map(|state| state.token)
+    }
+
+    /// Whether the cluster has ever used an object store, or is about to take one over.
+    #[must_use]
+    pub fn has_store_token(&self) -> bool {
+        self.remote.token.is_some()
+    }
+
     /// Who owns a store whose greatest token is `stored`, the default if it has none.
     #[must_use]
     pub fn store_owner(&self, stored: StoreToken) -> StoreOwner {
@@ -279,13 +293,18 @@ impl MetadataState {
         }
     }
 
-    /// The snapshot for a backup: without secret settings, links, tiers, backups and sealed segments.
+    /// The snapshot for a backup: without secrets, tiers, backups and sealed segments. A release that knows
+    /// only level 2 could not pause the links, so at that level it has none.
     #[must_use]
     pub fn to_backup_snapshot(&self) -> Bytes {
         let mut state = Self {
             remote: RemoteState::default(),
             sealed: super::Sealed::default(),
-            links: super::Links::default(),
+            links: if self.level() >= ClusterLevel::WHOLE_COPIES {
+                self.links.for_backup()
+            } else {
+                super::Links::default()
+            },
             ..self.clone()
         };
         for configs in state

@@ -197,6 +197,7 @@ fn new_metadata(
     let end_of = |key| copies.get(&key).map_or(Offset::ZERO, |it| it.log.end);
     let is_selected =
         |name: &str| options.topics.is_empty() || options.topics.iter().any(|it| it == name);
+    let is_restored = |id| old.topic_by_id(id).is_some_and(|it| is_selected(&it.name));
     let overrides = setting_overrides(old, options, tier_store);
     let mut records = old.clone().recovered(0, &[], &state_of, &end_of).records();
     records.retain_mut(|record| match record {
@@ -213,6 +214,12 @@ fn new_metadata(
         | MetadataRecord::TiersReleased { .. }
         | MetadataRecord::BackupsChanged { .. } => false,
         MetadataRecord::TopicCreated { topic } => topic.internal || is_selected(&topic.name),
+        MetadataRecord::MirrorAdded { topic, .. }
+        | MetadataRecord::LinkLimitsSent { topic, .. } => is_restored(*topic),
+        MetadataRecord::LinkProgressed { partitions, .. } => {
+            partitions.retain(|(key, _)| is_restored(key.topic));
+            !partitions.is_empty()
+        }
         MetadataRecord::BrokerConfigured { changes, .. } => {
             changes.retain(|change| overrides.iter().all(|it| it.key != change.key));
             true

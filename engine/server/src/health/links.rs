@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_protocol_admin::links::BrokerLinkStatus;
+use highwater_protocol_admin::links::{BrokerLinkStatus, PAUSED};
 use highwater_types::BrokerId;
 
 use super::facts::{DETAILS_MAX, TopicReports};
@@ -44,7 +44,16 @@ pub(super) fn assess(reports: &TopicReports, report: &mut Report) {
 
 fn assess_failures(name: &str, brokers: &[(BrokerId, &LinkHealth)], report: &mut Report) {
     let failing = brokers.iter().filter(|(_, link)| link.failure.is_some());
-    if let Some((_, first)) = failing.clone().next() {
+    if failing
+        .clone()
+        .any(|(_, link)| link.failure.as_deref() == Some(PAUSED))
+    {
+        let message = format!(
+            "The link {name} is paused, because it was restored from a backup. Once the original cluster \
+             no longer runs it, use `highwater link resume {name}`."
+        );
+        report.add(Status::Degraded, "link_paused", message);
+    } else if let Some((_, first)) = failing.clone().next() {
         let message = format!(
             "The requests of the link {name} to the other cluster fail. It keeps trying; `highwater \
              link status` shows its lag."

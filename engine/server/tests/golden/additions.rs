@@ -91,13 +91,13 @@ async fn add_link(broker: &TestBroker, name: &str, topic: &str, direction: LinkD
 pub(super) fn verify(files: &Files) {
     assert_eq!(files["data/encoded-0/0.msg"][..9], *b"HWPACKED\x02");
     let machine = machine_with_data(files);
-    let step = machine.block_on(Box::pin(async {
+    let (step, level) = machine.block_on(Box::pin(async {
         let (broker, mut client) = start(&machine, &[]).await;
         let state = broker.metadata().state();
         links(&state);
         assert!(state.deletion_inputs(BrokerId(1)).is_some());
         backed_up_state(&broker, &mut client).await;
-        last_step(&broker)
+        (last_step(&broker), state.level())
     }));
     assert!((step.to_ms - step.from_ms).abs_diff(CLOCK_STEP_MS) < 1_000);
     clock_file(files, step);
@@ -105,7 +105,18 @@ pub(super) fn verify(files: &Files) {
     let machine = restored_machine(files);
     machine.block_on(Box::pin(async {
         let (broker, mut client) = start(&machine, &[]).await;
-        assert_eq!(broker.metadata().state().links().iter().count(), 0);
+        let state = broker.metadata().state();
+        if level >= highwater_types::ClusterLevel::WHOLE_COPIES {
+            links(&state);
+        } else {
+            assert_eq!(state.links().iter().count(), 0);
+        }
+        assert!(
+            state
+                .links()
+                .iter()
+                .all(|it| state.links().is_paused(it.id))
+        );
         backed_up_state(&broker, &mut client).await;
     }));
 }

@@ -123,6 +123,8 @@ impl MetadataPublisher {
             | MetadataRecord::ClockRestored { .. }
             | MetadataRecord::ClusterRan { .. }
             | MetadataRecord::ReaderLossesChanged { .. }
+            | MetadataRecord::LinkPaused { .. }
+            | MetadataRecord::LinkLimitsSent { .. }
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::RebalanceChanged { .. }
             | MetadataRecord::DecommissionChanged { .. }

@@ -130,6 +130,8 @@ impl MetadataPublisher {
             | MetadataRecord::ClockRestored { .. }
             | MetadataRecord::ClusterRan { .. }
             | MetadataRecord::ReaderLossesChanged { .. }
+            | MetadataRecord::LinkPaused { .. }
+            | MetadataRecord::LinkLimitsSent { .. }
             | MetadataRecord::AclChanged { .. }
             | MetadataRecord::CredentialChanged { .. }
             | MetadataRecord::UsersInitialized
