@@ -8,6 +8,7 @@
 //! no-failed-sync    exists while the page cache can be trusted
 //! incarnations      this broker's recent incarnation ids
 //! clock             a recent reading of the broker's clock
+//! location          where the directory was when its cluster owned the object store
 //! possible-loss     partitions that may have lost acknowledged records, until that is reported
 //! journal/, journal.manifest   the write-ahead journal; absent after a clean shutdown
 //! {topic}-{n}/      a partition            ~{topic id}-{n}/   a deleted partition, being removed
@@ -22,6 +23,7 @@ mod clock;
 pub(crate) mod fuzz;
 mod identity;
 mod incarnations;
+mod location;
 mod page_cache;
 mod partitions;
 mod possible_loss;
@@ -45,6 +47,7 @@ use crate::LogCheckpoint;
 pub use checkpoint_file::{StoredCheckpoints, read_checkpoints};
 pub use clock::ClockReading;
 pub use identity::stored_node_id;
+pub use location::StoredLocation;
 pub use page_cache::{FILE as PAGE_CACHE_TRUST_FILE, PageCacheTrust};
 use possible_loss::PossibleLosses;
 

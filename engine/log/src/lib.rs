@@ -44,7 +44,7 @@ pub use config::{CompactionConfig, LogConfig, OpenOptions, PackingConfig, Segmen
 pub use content::{Corruption, CorruptionKind, SegmentDigest, SegmentVerifier};
 pub use data_dir::{
     ClockReading, DataDir, DataDirError, DataDirOptions, PAGE_CACHE_TRUST_FILE, PageCacheTrust,
-    StoredCheckpoints, read_checkpoints, stored_node_id,
+    StoredCheckpoints, StoredLocation, read_checkpoints, stored_node_id,
 };
 pub use epochs::{EpochEntry, LeaderEpochCache};
 pub use error::{AppendError, LogError, ReadError, ReplicaError};

@@ -144,6 +144,9 @@ pub trait DiskBackend: Send + Sync + 'static {
     /// Returns the machine's boot id, or `None` if it is unknown. Processes with the same boot id
     /// share one page cache, so they see each other's unsynced writes.
     fn boot(&self) -> Option<u64>;
+
+    /// Returns a number that changes if the directory is copied or moved, as far as that is visible.
+    fn location(&self) -> u64;
 }
 
 /// The operations of a [`File`].

@@ -8,6 +8,7 @@ mod direct;
 pub(crate) mod error;
 mod file;
 mod files;
+mod location;
 mod lock;
 mod map;
 mod permissions;
@@ -410,6 +411,10 @@ impl DiskBackend for RealDisk {
 
     fn boot(&self) -> Option<u64> {
         os::boot_id()
+    }
+
+    fn location(&self) -> u64 {
+        location::of(&self.inner.root)
     }
 }
 

@@ -237,6 +237,11 @@ impl SimDisk {
         }
     }
 
+    /// Sets what [`highwater_runtime::DiskBackend::location`] returns.
+    pub fn set_location(&self, location: u64) {
+        self.lock().location = location;
+    }
+
     /// Restores a [`SimDisk::image`] of this or another disk. The process must be dead. The
     /// incarnation counter is kept.
     pub fn restore(&self, image: Image) {

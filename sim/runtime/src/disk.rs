@@ -319,6 +319,10 @@ impl DiskBackend for SimDisk {
     fn boot(&self) -> Option<u64> {
         Some(self.lock().boots)
     }
+
+    fn location(&self) -> u64 {
+        self.lock().location
+    }
 }
 
 impl SimFile {

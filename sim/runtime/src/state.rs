@@ -42,6 +42,8 @@ pub(crate) struct State {
     pub counts: DiskCounts,
     /// How often the page cache was lost.
     pub boots: u64,
+    /// Differs between the disks of different machines.
+    pub location: u64,
     /// Index stores that return `Corrupt` until they are destroyed.
     pub corrupt_kv: BTreeSet<String>,
     pub observer: Option<Observer>,
@@ -86,6 +88,7 @@ impl State {
             violations: Vec::new(),
             counts: DiskCounts::default(),
             boots: 0,
+            location: seed,
             corrupt_kv: BTreeSet::new(),
             observer: None,
             crash_point: None,

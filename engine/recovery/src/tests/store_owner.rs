@@ -51,6 +51,9 @@ fn with_copy(test: impl AsyncFnOnce(&TestRuntime, TestBroker, TestRuntime)) {
         let original = start_alone(&original.machine().kill()).await;
         tier(&world, &original, "t", "cd").await;
         tier(&world, &original, "new", "xy").await;
+        // As with a snapshot of the volume that is mounted at the same path.
+        copy.sim_disk()
+            .set_location(original.machine().disk().location());
         test(&world, original, copy.kill()).await;
     }));
 }
@@ -150,4 +153,43 @@ fn a_stale_survivor_reads_its_tier_and_keeps_the_newer_records() {
         assert!(survivor.server().health().codes().is_empty());
         assert_salvaged(world).await;
     });
+}
+
+#[test]
+fn a_copy_that_starts_first_deletes_no_object_until_it_is_told_to_take_over() {
+    for takes_over in [false, true] {
+        let world = TestRuntime::new(1);
+        world.block_on(Box::pin(async {
+            let original = start_alone(&world.machine(1)).await;
+            tier(&world, &original, "t", "abcd").await;
+            original.stop().await.expect("it stops");
+            let (objects, machine) = (world.sim_objects().urls("/logs/"), world.machine(2));
+            machine.sim_disk().kill();
+            let image = original.machine().sim_disk().image();
+            machine.sim_disk().restore(image);
+            let mut copy = start_alone(&machine.kill()).await;
+            let id = copy.metadata().state().topic("t").unwrap().id;
+            copy.metadata().delete_topics(&[id]).await.unwrap();
+            for _ in 0..2 {
+                copy = start_alone(&copy.machine().kill()).await;
+                world.sleep(10 * SETTLE).await;
+                assert!(has_conflict(&copy));
+                assert_eq!(world.sim_objects().urls("/logs/"), objects);
+            }
+            if takes_over {
+                let response = copy.call_controller(TakeOverStore {}, SETTLE).await;
+                assert_eq!(response.unwrap(), Ok(false));
+                world.sleep(7 * SETTLE).await;
+                copy = start_alone(&copy.machine().kill()).await;
+                world.sleep(10 * SETTLE).await;
+                assert!(!has_conflict(&copy));
+                assert!(world.sim_objects().urls("/logs/").is_empty());
+            } else {
+                let original = start_alone(&original.machine().kill()).await;
+                world.sleep(SETTLE).await;
+                assert!(!has_conflict(&original));
+                assert_eq!(records(&world, &original).await, "abcd");
+            }
+        }));
+    }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_recovery::{
     RecoveryError, RestoreOptions, Survivor, check_stopped, plan_recovery, recover, restore,
 };
-use highwater_runtime::Lock;
+use highwater_runtime::{DiskBackend, Lock};
 use highwater_server::Server;
 use highwater_sim_runtime::SimNet;
 use highwater_types::BrokerId;
@@ -55,7 +55,13 @@ impl ClusterNemesis {
                 .iter()
                 .map(|it| self.copy_of(it, &net)),
         );
-        exec::sleep(COPY_AGE).await;
+        // Copies of the files are recognized at once, and snapshots of the volumes only by their age.
+        let has_location = |it: &Node| it.new_process().disk().read("location").is_ok();
+        if self.run.plan.seed.is_multiple_of(2) && copies.iter().all(has_location) {
+            (copies.iter()).for_each(|it| it.disk().set_location(!it.disk().location()));
+        } else {
+            exec::sleep(COPY_AGE).await;
+        }
         let processes = Vec::from_iter(copies.iter().map(|it| start(it, Origin::Copy)));
         exec::sleep(lasts).await;
         let report = processes[0].1.lock().clone().map(|it| it.health());

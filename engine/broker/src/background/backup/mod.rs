@@ -74,6 +74,7 @@ impl Backups {
         let mut started = Vec::new();
         while !ctx.is_stopping() {
             self.copier.release_idle();
+            self.store.store_location().await;
             let mut pause = interval::OBJECT_STORE;
             let (wake, woken) = oneshot::channel();
             *self.wake.lock() = Some(wake);

@@ -140,7 +140,7 @@ impl TokenKeeper {
             })
             .unwrap_or((store, stored));
         let state = self.ctx.metadata.state();
-        match state.store_owner(greatest) {
+        match self.store.owner(&state, greatest) {
             StoreOwner::Other => return self.store.check_owner(holder).await,
             StoreOwner::TakingOver => return self.take_over(store, &state, greatest).await,
             StoreOwner::This => {}

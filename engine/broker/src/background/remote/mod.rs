@@ -2,6 +2,7 @@
 
 mod check;
 mod chunk_source;
+mod location;
 mod owner;
 
 use std::collections::BTreeMap;
@@ -53,11 +54,11 @@ pub enum RemoteError {
              the same bucket or shared directory, and the same backup.encryption.key"
     )]
     NotShared(BrokerId),
-    /// Another cluster with this id has a greater token in the store.
+    /// Another cluster with this id has a greater token in the store, or this one has moved.
     #[error(
-        "another cluster with this cluster's id has used the object store, so one of them runs on a \
-         copy of a data directory. This one uploads and deletes nothing. If it is the one to keep, stop \
-         the other, and run `highwater backup take-over`"
+        "this cluster's data directories were copied or moved, or another cluster with its id has used \
+         the object store. This one uploads and deletes nothing. If it is the one to keep, make sure that \
+         no other runs, and run `highwater backup take-over`"
     )]
     OtherOwner,
     /// The settings would take the store away from the tiered topic of this name.
@@ -189,6 +190,7 @@ pub struct RemoteStore {
     ctx: Arc<BrokerContext>,
     /// By [`StoreRole`].
     clients: Lock<[Option<Client>; 2]>,
+    location: Lock<location::Location>,
     problems: Lock<BTreeMap<Activity, Problem>>,
     /// For metrics.
     pub counters: RemoteCounters,
@@ -206,6 +208,7 @@ impl RemoteStore {
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             clients: Lock::default(),
+            location: Lock::default(),
             problems: Lock::default(),
             counters: RemoteCounters::default(),
         })

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use highwater_metadata::MetadataState;
 use highwater_metadata::state::StoreOwner;
 use highwater_protocol_peer::PeerRejection;
 use highwater_remote::ClusterStore;
-use highwater_types::plant;
+use highwater_types::{StoreToken, plant};
 
+use super::location::Location;
 use super::{RemoteError, RemoteStore};
 
 /// A successful check is valid for this long.
@@ -21,6 +23,14 @@ impl RemoteStore {
         }
     }
 
+    /// Who owns a store whose greatest token is `stored`, as far as this broker can tell from `state`.
+    pub(crate) fn owner(&self, state: &MetadataState, stored: StoreToken) -> StoreOwner {
+        match (state.store_owner(stored), self.location()) {
+            (StoreOwner::This, Location::Unread | Location::Moved(_)) => StoreOwner::Other,
+            (owner, _) => owner,
+        }
+    }
+
     /// Compares the tokens in `store` with the metadata.
     ///
     /// # Errors
@@ -31,7 +41,7 @@ impl RemoteStore {
         let metadata = &self.ctx.metadata;
         let began = self.ctx.runtime.mono();
         let stored = store.tokens().await?.pop().unwrap_or_default();
-        let owner = || metadata.state().store_owner(stored);
+        let owner = || self.owner(&metadata.state(), stored);
         let is_owner = owner() == StoreOwner::This;
         self.with_client(store, |client| client.owned_at = is_owner.then_some(began));
         if is_owner {
