@@ -102,6 +102,7 @@ impl Machine for Coordinator {
                 self.commit(now, token, &commit, OffsetOrigin::Client, effects)
             }
             Event::CopyOffsets(token, copy) => self.copy_offsets(now, token, copy, effects),
+            Event::CopyShareOffsets(token, it) => self.copy_share_offsets(now, token, it, effects),
             Event::RemoveCopiedOffsets(token, delete) => {
                 self.remove_copied_offsets(now, token, delete, effects);
             }

@@ -42,6 +42,16 @@ pub struct CopyOffsets {
     pub offsets: Vec<CommitOffset>,
 }
 
+/// The offsets that one group no longer has at the source of a link. The response is that of a deletion of
+/// offsets, for the type that the group has.
+#[derive(Clone, Debug)]
+pub struct RemoveOffsets {
+    /// The group id.
+    pub group: Arc<str>,
+    /// The partitions, each with the name of its topic.
+    pub partitions: Vec<(Arc<str>, TopicIdPartition)>,
+}
+
 impl Coordinator {
     /// Each group and topic with an offset that is [`OffsetOrigin::Copied`]. Visits all offsets.
     #[must_use]
@@ -62,10 +72,10 @@ impl Coordinator {
         self.groups.iter().map(|(id, group)| {
             let offsets = group.offsets.values().flatten();
             let linked = offsets.filter(|(_, offset)| offset.origin != OffsetOrigin::Client);
-            (
-                id,
-                linked.map(|(index, offset)| TopicIdPartition::new(offset.topic_id, *index)),
-            )
+            let linked =
+                linked.map(|(index, offset)| TopicIdPartition::new(offset.topic_id, *index));
+            let starts = group.share.durable().filter(|(_, value)| value.is_copied());
+            (id, linked.chain(starts.map(|(key, _)| key)))
         })
     }
 
@@ -73,11 +83,21 @@ impl Coordinator {
         &mut self,
         now: Now,
         token: Token,
-        mut delete: DeleteOffsets,
+        remove: RemoveOffsets,
         effects: &mut Vec<Effect>,
     ) {
         let (groups, mut step) = self.split(now, effects);
+        let (named, keys): (_, Vec<_>) = (remove.partitions.into_iter())
+            .map(|(topic, key)| ((topic, key.partition), key))
+            .unzip();
+        let mut delete = DeleteOffsets {
+            group: remove.group,
+            partitions: named,
+        };
         let result = match groups.get_mut(&delete.group) {
+            Some(group) if group.is_share() => {
+                return group.remove_copied_starts(&mut step, token, &keys);
+            }
             // The tombstones would supersede a commit that is pending.
             Some(group) if group.appends > 0 || !group.staged.is_empty() => {
                 Err(GroupError::NotWritten)

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use highwater_types::{EndTransaction, Principal, ProducerIdAndEpoch, TopicId};
 
 use crate::groups::{
-    AlterShareOffsets, ConsumerHeartbeat, CopyOffsets, MetadataHandle, ShareAccess, Signal, Token,
+    AlterShareOffsets, ConsumerHeartbeat, CopyOffsets, MetadataHandle, RemoveOffsets, ShareAccess,
+    Signal, Token,
 };
 
 /// An input to the group coordinator.
@@ -41,7 +42,10 @@ pub enum Event {
     /// No link copies the offsets of these groups in these topics, so their retention period begins.
     ReleaseOffsets(BTreeSet<(Arc<str>, TopicId)>),
     /// Deletes those of these offsets that a link has written.
-    RemoveCopiedOffsets(Token, DeleteOffsets),
+    RemoveCopiedOffsets(Token, RemoveOffsets),
+    /// Stores the start offsets that a link has read at its source. The response is that of
+    /// [`Event::AlterShareOffsets`].
+    CopyShareOffsets(Token, AlterShareOffsets),
     /// DeleteGroups: deletes one group and its offsets.
     DeleteGroup(Token, Arc<str>),
     /// OffsetDelete: deletes some of a group's offsets.

@@ -40,7 +40,7 @@ pub use consumer::{
     DescribedConsumer, GroupSettings, Metadata, MetadataHandle, ShareSettings, Subscriber,
 };
 pub use coordinator::Coordinator;
-pub use copied_offsets::{CopyOffsets, OffsetOrigin};
+pub use copied_offsets::{CopyOffsets, OffsetOrigin, RemoveOffsets};
 pub use describe::{DescribedMember, Description, Listed};
 pub use effect::{Effect, JoinResponse, JoinedMember, Response, SyncResponse};
 pub use error::GroupError;
@@ -53,7 +53,7 @@ pub use record::{Committed, GroupValue, Key, MemberValue};
 pub use replay::Replay;
 pub use share::{
     AlterShareOffsets, SHARE_RANGES_MAX, SHARE_RANGES_RESERVED, ShareAccess, SharePartitionValue,
-    ShareStart,
+    ShareStart, imported_share_group,
 };
 pub use usage::Tables;
 

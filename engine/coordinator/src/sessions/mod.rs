@@ -27,7 +27,7 @@ use highwater_types::{BrokerId, SessionKey, SessionRequest, TopicIdPartition};
 
 pub use coordinator::SessionCoordinator;
 pub use presence::{DisconnectReason, PresenceEvent};
-pub use record::{SessionField, SessionLoader, imported_session, rewrite_field};
+pub use record::{SessionField, SessionLoader, imported_session, rewrite_field, stored_client_id};
 pub use usage::{Room, SessionUsage, UsageChange};
 pub use wills::Will;
 

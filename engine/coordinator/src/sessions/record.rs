@@ -131,6 +131,15 @@ impl Key {
     }
 }
 
+/// The client id of the session that the record with this `key` describes; `None` for other records.
+#[must_use]
+pub fn stored_client_id(key: &Bytes) -> Option<String> {
+    match Key::decode(key) {
+        Ok(Key::Session(key)) if key.internal_name().is_none() => Some(key.client_id().to_owned()),
+        _ => None,
+    }
+}
+
 /// The records of an imported session, which has had no connection since `now_ms` and expires
 /// `expiry_s` after the first coordinator of its partition has started. `subscriptions` are filters
 /// with their values.

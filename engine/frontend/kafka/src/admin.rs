@@ -78,9 +78,12 @@ async fn respond(
             require(Operation::Describe)?;
             return Ok(Box::new(describe_links(frontend, caller, request).await?));
         }
-        links::AddLink::KEY
+        // A comparison names the users, groups and topics of both clusters.
+        links::CompareLink::KEY
+        | links::AddLink::KEY
         | links::RemoveLink::KEY
         | links::PromoteLink::KEY
+        | links::SkipLinkRecords::KEY
         | links::SkipLinkRecord::KEY => require(Operation::Alter)?,
         admin::DescribeUpgrade::KEY => require(Operation::Describe)?,
         admin::ListClients::KEY => require(Operation::Describe)?,

@@ -60,7 +60,7 @@ impl Service for Groups {
             Event::Commit(_, it) => Some(&it.owner),
             Event::CopyOffsets(_, copy) => Some(&copy.owner),
             Event::ConsumerHeartbeat(_, it) => Some(&it.owner),
-            Event::AlterShareOffsets(_, it) => Some(&it.owner),
+            Event::AlterShareOffsets(_, it) | Event::CopyShareOffsets(_, it) => Some(&it.owner),
             Event::ShareState(_, it) => it.writer.as_ref(),
             _ => None,
         }

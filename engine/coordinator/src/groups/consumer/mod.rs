@@ -36,4 +36,5 @@ pub use message::{
 };
 pub use metadata::{GroupSettings, Metadata, MetadataHandle, ShareSettings};
 pub(crate) use replay::ReplayedGroup;
+pub(crate) use share::empty_share_record;
 pub(crate) use writer::GroupWriter;

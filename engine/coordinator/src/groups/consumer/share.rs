@@ -34,6 +34,17 @@ impl Group {
     }
 }
 
+/// The record of a share group that has never had a member.
+pub(crate) fn empty_share_record(
+    id: &Arc<str>,
+    creator: &Principal,
+    time_ms: i64,
+) -> crate::groups::Record {
+    ConsumerGroup::new_share(id, creator, time_ms)
+        .header
+        .record(id)
+}
+
 impl ConsumerGroup {
     pub(super) fn new_share(id: &Arc<str>, creator: &Principal, time_ms: i64) -> Self {
         let header = Header {

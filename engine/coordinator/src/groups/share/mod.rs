@@ -9,11 +9,13 @@
 //! `consumer/share.rs`.
 
 mod access;
+mod copied;
 mod offsets;
 mod record;
 mod states;
 
 pub use access::ShareAccess;
+pub use copied::imported_share_group;
 pub use offsets::{AlterShareOffsets, ShareStart};
 pub use record::{SHARE_RANGES_MAX, SharePartitionValue};
 pub use states::SHARE_RANGES_RESERVED;

@@ -36,7 +36,7 @@ pub struct ShareStart {
 
 impl ShareStart {
     /// The value that replaces that of `key`. It has no load id, so the leader's copy is fenced.
-    fn value(self, states: &ShareStates, key: TopicIdPartition) -> SharePartitionValue {
+    pub(super) fn value(self, states: &ShareStates, key: TopicIdPartition) -> SharePartitionValue {
         // The leader may have applied newer metadata than this broker.
         let leader_epoch = states.latest(key).map_or(self.leader_epoch, |it| {
             it.leader_epoch_min.max(self.leader_epoch)
@@ -68,6 +68,18 @@ impl Coordinator {
         alter: &AlterShareOffsets,
         effects: &mut Vec<Effect>,
     ) {
+        self.write_starts(now, token, alter, 0, effects);
+    }
+
+    /// The new values get `sequence`.
+    pub(super) fn write_starts(
+        &mut self,
+        now: Now,
+        token: Token,
+        alter: &AlterShareOffsets,
+        sequence: u64,
+        effects: &mut Vec<Effect>,
+    ) {
         let admitted = self.admit_starts(now, alter, effects);
         let (groups, mut step) = self.split(now, effects);
         if admitted.is_err() || alter.starts.is_empty() {
@@ -81,7 +93,10 @@ impl Coordinator {
         }
         let starts = alter.starts.iter();
         let changes = starts
-            .map(|(key, it)| (*key, Some(it.value(&group.share, *key))))
+            .map(|(key, it)| {
+                let value = it.value(&group.share, *key);
+                (*key, Some(SharePartitionValue { sequence, ..value }))
+            })
             .collect();
         group.write_states(
             &mut step,
@@ -134,7 +149,7 @@ impl Coordinator {
     }
 
     /// Returns the group `id` if its offsets may be changed; `None` if the id is unused.
-    fn empty_share_group(&self, id: &str) -> Result<Option<&Group>, GroupError> {
+    pub(super) fn empty_share_group(&self, id: &str) -> Result<Option<&Group>, GroupError> {
         if id.trim().is_empty() || id.len() > i16::MAX as usize {
             return Err(GroupError::InvalidGroupId);
         }

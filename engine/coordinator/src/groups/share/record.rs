@@ -37,7 +37,8 @@ pub struct SharePartitionValue {
     pub leader_epoch_min: LeaderEpoch,
     /// The only load that may write; `None` after a reset.
     pub load: Option<ShareLoadId>,
-    /// The sequence number of that load's last write; 0 before the first.
+    /// The sequence number of that load's last write; 0 before the first. Without a load, 1 marks a start
+    /// offset that a link has copied.
     pub sequence: u64,
     /// `None` until there is a start offset.
     pub state: Option<Arc<ShareState>>,

@@ -24,6 +24,7 @@ const READ_ONLY: &[u16] = &[
     admin::DescribeBackup::KEY,
     admin::DescribeDisconnect::KEY,
     admin::health::DescribeHealth::KEY,
+    links::CompareLink::KEY,
     links::DescribeLinks::KEY,
     admin::DescribeMapping::KEY,
     admin::DescribeRebalance::KEY,
@@ -143,6 +144,12 @@ fn link_change(
     } else if let Some((skip, _)) = decode::<links::SkipLinkRecord>(request, response) {
         let details = format!(
             "partition={}-{}, offset={}",
+            skip.topic, skip.partition, skip.offset
+        );
+        Some(("SkipLinkRecord", skip.name, details))
+    } else if let Some((links::SkipLinkRecords(skip), _)) = decode(request, response) {
+        let details = format!(
+            "partition={}-{}, offset={}, all=true",
             skip.topic, skip.partition, skip.offset
         );
         Some(("SkipLinkRecord", skip.name, details))

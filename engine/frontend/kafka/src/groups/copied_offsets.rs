@@ -8,17 +8,18 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use highwater_broker::coordinator::{Shard, partition_of};
 use highwater_coordinator::groups::{
-    CommitOffset, CopyOffsets, DeleteOffsets, Event, GroupError, Response,
+    AlterShareOffsets, CommitOffset, CopyOffsets, Event, GroupError, RemoveOffsets, Response,
+    ShareStart,
 };
 use highwater_metadata::MetadataState;
 use highwater_metadata::links::link_principal;
 use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_protocol_peer::{
-    CopyGroupOffsets, CopyOutcome, CopyRound, CreateOffsetsTopic, GroupOffsets, GroupPartitions,
-    Handlers, ListCopiedOffsets, PeerRejection, RemoveCopiedOffsets,
+    CopyGroupOffsets, CopyOutcome, CopyRound, CopyShareOffsets, CreateOffsetsTopic, GroupOffsets,
+    GroupPartitions, Handlers, ListCopiedOffsets, PeerRejection, RemoveCopiedOffsets,
 };
 use highwater_runtime::{Lock, WriteClass};
-use highwater_types::{LinkId, TopicId};
+use highwater_types::{LinkId, Offset, TopicId, TopicIdPartition};
 
 use super::Groups;
 use crate::KafkaFrontend;
@@ -26,6 +27,12 @@ use crate::handlers::groups::unexpected_response;
 
 /// How often all offsets are searched for those of topics that are no longer mirrored.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy)]
+enum GroupKind {
+    Consumer,
+    Share,
+}
 
 /// What the group coordinators of one broker know about the links.
 #[derive(Default)]
@@ -52,7 +59,10 @@ pub(crate) fn add_handlers(frontend: &Arc<KafkaFrontend>, handlers: &mut Handler
         created.map(drop).map_err(PeerRejection::unavailable)
     });
     handlers.add(frontend, async |this, _, request: CopyGroupOffsets| {
-        copy(&this, request).await
+        copy(&this, request, GroupKind::Consumer).await
+    });
+    handlers.add(frontend, async |this, _, CopyShareOffsets(request)| {
+        copy(&this, request, GroupKind::Share).await
     });
     handlers.add(frontend, async |this, _, request: ListCopiedOffsets| {
         list(&this, &request)
@@ -98,6 +108,7 @@ fn release(shard: &Arc<Shard<Groups>>, is_released: impl Fn(&str, TopicId) -> bo
 async fn copy(
     frontend: &KafkaFrontend,
     request: CopyGroupOffsets,
+    kind: GroupKind,
 ) -> Result<Vec<CopyOutcome>, PeerRejection> {
     let (broker, link) = (&frontend.broker, request.link);
     let shard = frontend.groups.shard_at(request.partition);
@@ -130,7 +141,7 @@ async fn copy(
         });
     }
     let groups = request.groups.iter();
-    Ok(join_all(groups.map(|group| copy_group(frontend, &shard, &request, group))).await)
+    Ok(join_all(groups.map(|group| copy_group(frontend, &shard, &request, group, kind))).await)
 }
 
 async fn copy_group(
@@ -138,28 +149,51 @@ async fn copy_group(
     shard: &Arc<Shard<Groups>>,
     request: &CopyGroupOffsets,
     group: &GroupOffsets,
+    kind: GroupKind,
 ) -> CopyOutcome {
     let mut is_current = false;
     // This runs under the coordinator's lock, so no later round and no commit comes between the checks
     // and the append.
     let event = |token| {
         let copied = &frontend.groups.service().copied;
-        let offsets = commit_offsets(&frontend.broker.metadata().state(), request.link, group)
+        let state = frontend.broker.metadata().state();
+        let offsets = commit_offsets(&state, request.link, group)
             .filter(|_| copied.is_latest(request.link, request.round));
         is_current = offsets.is_some();
-        let copy = CopyOffsets {
-            group: Arc::from(&*group.group),
-            owner: link_principal(),
-            offsets: offsets.unwrap_or_default(),
-        };
-        Event::CopyOffsets(token, copy)
+        let (group, owner) = (Arc::from(&*group.group), link_principal());
+        let offsets = offsets.unwrap_or_default();
+        match kind {
+            GroupKind::Consumer => Event::CopyOffsets(
+                token,
+                CopyOffsets {
+                    group,
+                    owner,
+                    offsets,
+                },
+            ),
+            GroupKind::Share => {
+                let starts = offsets
+                    .iter()
+                    .filter_map(|it| share_start(&state, it))
+                    .collect();
+                Event::CopyShareOffsets(
+                    token,
+                    AlterShareOffsets {
+                        owner,
+                        group,
+                        starts,
+                    },
+                )
+            }
+        }
     };
     let response = shard.submit_write(None, event).await;
     let results = match response {
-        Ok(Response::Commit(results)) if is_current => results,
-        Ok(Response::Commit(_)) => {
+        Ok(_) if !is_current => {
             return CopyOutcome::Unavailable("the link or its topics have changed".to_owned());
         }
+        Ok(Response::Commit(results)) => results,
+        Ok(Response::AlterShareOffsets(result)) => vec![result],
         Ok(other) => unexpected_response(&other),
         Err(error) => return CopyOutcome::Unavailable(error.to_string()),
     };
@@ -212,27 +246,35 @@ async fn remove(
             && (frontend.groups.service().copied).is_latest(link, request.round);
         let keys = group.partitions.iter();
         let keys = keys.filter(|key| is_current && is_mirrored(&state, link, key.topic));
-        let named = keys.filter_map(|key| {
-            Some((
-                Arc::clone(&state.topic_by_id(key.topic)?.name),
-                key.partition,
-            ))
-        });
-        let delete = DeleteOffsets {
+        let named =
+            keys.filter_map(|key| Some((Arc::clone(&state.topic_by_id(key.topic)?.name), *key)));
+        let delete = RemoveOffsets {
             group: Arc::from(&*group.group),
             partitions: named.collect(),
         };
         Event::RemoveCopiedOffsets(token, delete)
     };
     let response = shard.submit_write(None, event).await;
-    match response.map_err(PeerRejection::unavailable)? {
-        Response::DeleteOffsets(Ok(_)) if is_current => Ok(()),
-        Response::DeleteOffsets(Ok(_)) => {
-            Err(PeerRejection::unavailable("the request is outdated"))
-        }
-        Response::DeleteOffsets(Err(error)) => Err(PeerRejection::unavailable(error)),
+    let result = match response.map_err(PeerRejection::unavailable)? {
+        Response::DeleteOffsets(result) => result.map(drop),
+        Response::DeleteShareOffsets(result) => result.map(drop),
         other => unexpected_response(&other),
-    }
+    };
+    result.map_err(PeerRejection::unavailable)?;
+    (is_current.then_some(())).ok_or_else(|| PeerRejection::unavailable("the request is outdated"))
+}
+
+fn share_start(
+    state: &MetadataState,
+    offset: &CommitOffset,
+) -> Option<(TopicIdPartition, ShareStart)> {
+    let key = TopicIdPartition::new(offset.topic_id, offset.partition);
+    let start = ShareStart {
+        offset: Offset::from_wire(offset.offset),
+        leader_epoch: state.partition_by_id(key)?.leader_epoch,
+        partition_count: state.topic_by_id(key.topic)?.partitions.len() as u32,
+    };
+    Some((key, start))
 }
 
 /// `None` unless `link` mirrors all partitions of `group`. The source's leader epochs mean nothing here.
