@@ -294,6 +294,12 @@ impl Frontend for MqttFrontend {
         handlers.add(&self, async |this, _, it: peer::FencedEnd| {
             highwater_broker::access::fenced_end(&this.ctx.broker, it.partition, it.epoch).await
         });
+        handlers.add(
+            &self,
+            async |this, _, highwater_protocol_peer::ListRetainedGaps(link)| {
+                this.retained.handle_gaps(link)
+            },
+        );
         handlers.add(&self, async |this, _, it: peer::SkipCopy| {
             this.retained.handle_skip(it.partition, it.before).await
         });

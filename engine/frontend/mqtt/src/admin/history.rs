@@ -221,7 +221,7 @@ impl Search<'_> {
         newest: &mut VecDeque<HistoryMessage>,
     ) -> usize {
         let (broker, mut count) = (self.router.broker(), 0);
-        let mut mapper = RecordMapper::new(broker, self.partition);
+        let mut mapper = RecordMapper::new(broker, self.partition).with_backlog();
         for frame in records.frames().filter(|it| range.contains(&it.offset)) {
             if let Some((offset, message)) = mapper.messages([frame].into_iter()).next()
                 && message.topic == self.name

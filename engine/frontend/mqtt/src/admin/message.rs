@@ -84,7 +84,7 @@ impl MessageViewer {
     #[must_use]
     pub fn new(state: &MetadataState, partition: TopicIdPartition) -> Self {
         Self {
-            mapper: RecordMapper::of(state, partition),
+            mapper: RecordMapper::of(state, partition).with_backlog(),
             clocks: state.clock_history().clone(),
             properties: BytesMut::new(),
         }

@@ -107,6 +107,7 @@ pub(super) async fn read_page(connection: &Connection, scan: &RetainedScan) -> O
             timestamp: 0,
             headers: &[],
             is_from_kafka: false,
+            is_backlog: false,
         };
         set.push(Offset::ZERO, &message);
     }

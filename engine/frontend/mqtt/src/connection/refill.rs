@@ -170,8 +170,12 @@ async fn load_references(connection: &Connection, may_read_tier: bool) -> Result
     for (reference, frame) in references.iter().zip(frames.iter()) {
         let (partition, broker) = (reference.partition, &hub.ctx.broker);
         mapper.take_if(|(mapped, _)| *mapped != partition);
-        let (_, mapper) =
-            mapper.get_or_insert_with(|| (partition, RecordMapper::new(broker, partition)));
+        let (_, mapper) = mapper.get_or_insert_with(|| {
+            (
+                partition,
+                RecordMapper::new(broker, partition).with_backlog(),
+            )
+        });
         let mut found = mapper.messages(frame.into_iter()).next();
         if found.is_some_and(|(_, message)| is_replaced(connection, reference, &message)) {
             hub.runtime().mark("mqtt.reference-replaced");

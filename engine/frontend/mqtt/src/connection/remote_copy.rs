@@ -122,7 +122,7 @@ async fn search_log(
                 connection.hub.runtime().sleep(interval::RETRY).await
             }
             Ok(records) => {
-                let mut mapper = RecordMapper::new(router.broker(), partition);
+                let mut mapper = RecordMapper::new(router.broker(), partition).with_backlog();
                 let all = mapper.messages(records.frames());
                 for (offset, it) in
                     all.filter(|(_, it)| it.fields.retain && *it.topic == *copy.topic)

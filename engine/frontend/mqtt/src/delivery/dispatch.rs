@@ -70,7 +70,9 @@ pub(crate) fn dispatch<'a>(
                     QoS::AtMostOnce if !subscriber.must_keep(&message) => &it.qos0_starts,
                     _ => &it.starts,
                 };
-                offset >= starts.of(partition) && !(it.options.no_local && is_own())
+                offset >= starts.of(partition)
+                    && !(it.options.no_local && is_own())
+                    && (!message.is_backlog || it.replay_end.is_some())
             });
             if subscriptions.clone().next().is_none() {
                 continue;

@@ -248,7 +248,7 @@ pub(crate) fn deliver<'a>(
     reader: Reader,
 ) -> Offset {
     let frames = frames.take_while(|frame| frame.offset < end);
-    let mut mapper = RecordMapper::new(&hub.ctx.broker, partition);
+    let mut mapper = RecordMapper::new(&hub.ctx.broker, partition).with_backlog();
     let messages = mapper.messages(frames);
     let dispatched = dispatch((partition, messages), search, reader, hub);
     stats::add(&hub.ctx.stats.dropped_headers, dispatched.dropped_headers);

@@ -162,6 +162,8 @@ pub(crate) struct Message<'a> {
     pub(crate) headers: &'a [u8],
     /// Whether a Kafka client produced the record.
     pub(crate) is_from_kafka: bool,
+    /// Whether it is older than the link that has mirrored it. Only a replay gets it.
+    pub(crate) is_backlog: bool,
 }
 
 impl<'a> Message<'a> {
@@ -176,6 +178,7 @@ impl<'a> Message<'a> {
             headers: frame.headers,
             timestamp: frame.timestamp,
             is_from_kafka: !frame.flags.has(Flags::ORIGIN_MQTT),
+            is_backlog: frame.flags.has(Flags::BACKLOG),
         })
     }
 
@@ -192,6 +195,7 @@ impl<'a> Message<'a> {
             headers: frame.headers,
             timestamp: frame.timestamp,
             is_from_kafka: true,
+            is_backlog: frame.flags.has(Flags::BACKLOG),
         })
     }
 
@@ -307,6 +311,7 @@ mod tests {
             headers,
             timestamp: 0,
             is_from_kafka: false,
+            is_backlog: false,
         };
         let mut out = BytesMut::new();
         let dropped = message.put_properties(&mut out);

@@ -23,6 +23,7 @@ pub(crate) struct RecordMapper {
     partition: u32,
     /// The MQTT topic names of exposed records, one after another.
     names: String,
+    includes_backlog: bool,
 }
 
 impl RecordMapper {
@@ -41,6 +42,15 @@ impl RecordMapper {
             history: state.topic_history(topic),
             partition,
             names: String::new(),
+            includes_backlog: false,
+        }
+    }
+
+    /// Makes [`RecordMapper::messages`] return those with [`Message::is_backlog`] too.
+    pub(crate) fn with_backlog(self) -> Self {
+        Self {
+            includes_backlog: true,
+            ..self
         }
     }
 
@@ -50,6 +60,8 @@ impl RecordMapper {
         frames: impl Iterator<Item = FrameView<'f>>,
     ) -> impl Iterator<Item = (Offset, Message<'a>)> {
         // The messages borrow their names, so all names are built before the first is returned.
+        let includes_backlog = self.includes_backlog;
+        let frames = frames.filter(move |it| includes_backlog || !it.flags.has(Flags::BACKLOG));
         let (mut frames, mut named) = (frames.fuse(), Vec::new());
         self.names.clear();
         if self.history.as_ref().is_some_and(|it| it.has_exposure()) {
@@ -218,6 +230,7 @@ mod tests {
             history: state.topic_history(ID),
             partition: 0,
             names: String::new(),
+            includes_backlog: false,
         }
     }
 

@@ -88,6 +88,7 @@ impl RetainedAdmission {
             headers: headers.finish(),
             timestamp: 0,
             is_from_kafka: false,
+            is_backlog: false,
         };
         Err(AdmitRetained {
             user: who.user().to_owned(),

@@ -3,6 +3,7 @@
 //! The copier appends only to its own replica, so the leader epoch fences it. A new leader replays
 //! the log and resumes at the checkpoints; it may copy some records again, in their order.
 
+mod gaps;
 mod mirrored;
 mod read_sizes;
 mod requests;
@@ -166,11 +167,12 @@ impl RetainedCopier {
         if from > Offset::ZERO {
             runtime.mark("mqtt.retained-resumed");
         }
-        let (mut unchecked_bytes, mut report_at) = (0, None);
+        let (mut unchecked_bytes, mut report_at, mut fill_at) = (0, None, Duration::ZERO);
         let name = || Some(self.broker.catalog().with_id(source.topic)?.name.clone());
         while self.is_current()
             && let Some(topic) = name()
         {
+            self.fill_gap(&router, source, &mut fill_at).await;
             self.set_copied(source, from);
             let end = self
                 .copy_once((&ctx, &router), (source, from), &mut unchecked_bytes)

@@ -4,6 +4,7 @@
 //! message     key = topic name, value = payload or null if cleared, MQTT fields, user properties
 //! checkpoint  key = 0x00 | partition u32 | topic id [16], value = empty
 //! truncation  key = 0x00 | partition u32 | topic id [16] | offset u64, value = 0x01
+//! gap filled  key = 0x00 | partition u32 | topic id [16] | 0x02, value = 0x02
 //! all         last header "mqtt.source" = topic id [16] | partition u32 | offset u64
 //! ```
 //!
@@ -36,6 +37,16 @@ impl Source {
         let (SOURCE_HEADER, Some(source)) = Headers::new(frame.headers).last()? else {
             return None;
         };
+        Self::decode(source)
+    }
+
+    /// The same for a record that was fetched from another cluster, and so has more headers.
+    pub(super) fn of_fetched(frame: &FrameView<'_>) -> Option<Self> {
+        let mut headers = Headers::new(frame.headers);
+        Self::decode(headers.find(|(name, _)| *name == SOURCE_HEADER)?.1?)
+    }
+
+    fn decode(source: &[u8]) -> Option<Self> {
         let (topic, rest) = source.split_first_chunk()?;
         let (partition, offset) = rest.split_first_chunk()?;
         Some(Self {
@@ -53,6 +64,8 @@ pub(crate) enum RetainedRecord<'a> {
     Checkpoint(Source),
     /// A checkpoint after the source partition lost its records from this offset on.
     Truncated(Source),
+    /// The messages that a link's source had retained from below this offset are copied. From level 3 on.
+    GapFilled(Source),
 }
 
 impl<'a> RetainedRecord<'a> {
@@ -62,6 +75,7 @@ impl<'a> RetainedRecord<'a> {
         Some(match (frame.key?, frame.value) {
             ([0, ..], Some([])) => Self::Checkpoint(source),
             ([0, ..], Some([1])) => Self::Truncated(source),
+            ([0, ..], Some([2])) => Self::GapFilled(source),
             ([0, ..], _) => return None,
             (name, Some(_)) => Self::Set(str::from_utf8(name).ok()?, source),
             (name, None) => Self::Cleared(str::from_utf8(name).ok()?),
@@ -108,8 +122,21 @@ impl RetainedBatches {
                 *source,
             );
         }
-        round.batches.extend(round.open.map(BatchBuilder::finish));
-        round.batches
+        round.into_batches()
+    }
+
+    /// The batch with [`RetainedRecord::GapFilled`].
+    pub(super) fn gap_filled(end: Source, now_ms: i64) -> Vec<StagedBatch> {
+        let (mut round, key) = (Self::default(), [&position_key(end)[..], &[2]].concat());
+        round.headers.start(&[]);
+        round.push((&key, Some(&[2])), now_ms, &MqttFields::default(), end);
+        round.into_batches()
+    }
+
+    /// The batches, without a checkpoint.
+    pub(super) fn into_batches(mut self) -> Vec<StagedBatch> {
+        self.batches.extend(self.open.map(BatchBuilder::finish));
+        self.batches
     }
 
     /// Ends the round with a checkpoint. It comes last, because a crash can cut off any suffix.
@@ -119,16 +146,14 @@ impl RetainedBatches {
         is_truncated: bool,
         now_ms: i64,
     ) -> Vec<StagedBatch> {
-        let mut key = [&[0][..], &copied.partition.partition.to_be_bytes()].concat();
-        key.extend(copied.partition.topic.0);
+        let mut key = position_key(copied);
         if is_truncated {
             key.extend(copied.offset.0.to_be_bytes());
         }
         let value: &[u8] = if is_truncated { &[1] } else { &[] };
         self.headers.start(&[]);
         self.push((&key, Some(value)), now_ms, &MqttFields::default(), copied);
-        self.batches.extend(self.open.map(BatchBuilder::finish));
-        self.batches
+        self.into_batches()
     }
 
     fn push(
@@ -157,6 +182,15 @@ impl RetainedBatches {
     }
 }
 
+fn position_key(Source { partition, .. }: Source) -> Vec<u8> {
+    [
+        &[0][..],
+        &partition.partition.to_be_bytes(),
+        &partition.topic.0,
+    ]
+    .concat()
+}
+
 #[cfg(test)]
 mod tests {
     use highwater_types::Position;
@@ -182,7 +216,7 @@ mod tests {
         let (partition, offset) = (TopicIdPartition::new(TopicId([7; 16]), 3), Offset(5));
         let batches = RetainedBatches::default().finish(Source { partition, offset }, true, 0);
         let mut frame = batches[0].frames().next().expect("a truncation");
-        frame.value = Some(&[2]);
+        frame.value = Some(&[3]);
         assert_eq!(RetainedRecord::decode(&frame), None);
     }
 
@@ -207,6 +241,7 @@ mod tests {
                         headers,
                         timestamp: 0,
                         is_from_kafka: false,
+                        is_backlog: false,
                     },
                     0,
                     source,
@@ -252,23 +287,29 @@ mod tests {
                     headers: &[],
                     timestamp: 0,
                     is_from_kafka: false,
+                    is_backlog: false,
                 },
                 0,
                 source,
             );
             round.finish(source, is_truncated, 0)
         });
-        let frames = || rounds.iter().flatten().flat_map(StagedBatch::frames);
+        let filled = RetainedBatches::gap_filled(source, 0);
+        let frames = || (rounds.iter().flatten().chain(&filled)).flat_map(StagedBatch::frames);
         let records = Vec::from_iter(frames().map(|it| RetainedRecord::decode(&it).unwrap()));
         assert_covers!(
             records.clone(),
             Set(..),
             Cleared(_),
             Checkpoint(_),
-            Truncated(_)
+            Truncated(_),
+            GapFilled(_)
         );
-        check("mqtt-retained", |_| {
-            let lines = frames().zip(&records).map(|(it, record)| {
+        check("mqtt-retained", |level| {
+            let has_gaps = level >= highwater_types::ClusterLevel::WHOLE_COPIES;
+            let known = frames().zip(&records);
+            let known = known.filter(|(_, record)| has_gaps || !matches!(record, GapFilled(_)));
+            let lines = known.map(|(it, record)| {
                 [it.key, it.value, Some(it.headers)]
                     .into_iter()
                     .flatten()

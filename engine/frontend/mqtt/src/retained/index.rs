@@ -25,6 +25,8 @@ const FOUND_MAX: usize = 512;
 pub(crate) struct RetainedIndex {
     messages: BTreeMap<Box<str>, Entry>,
     checkpoints: BTreeMap<TopicIdPartition, Offset>,
+    /// See [`RetainedRecord::GapFilled`].
+    filled_gaps: BTreeMap<TopicIdPartition, Offset>,
     /// The names of the messages that expire, by [`Expiry::due_ms`] and offset.
     expiring: BTreeMap<(u64, Offset), Box<str>>,
     pub(super) usage: RetainedUsage,
@@ -98,6 +100,9 @@ impl RetainedIndex {
             RetainedRecord::Checkpoint(copied) => {
                 self.checkpoints.insert(copied.partition, copied.offset);
             }
+            RetainedRecord::GapFilled(end) => {
+                self.filled_gaps.insert(end.partition, end.offset);
+            }
             RetainedRecord::Truncated(end) => {
                 self.checkpoints.insert(end.partition, end.offset);
                 // No subscription will get these messages as live ones.
@@ -131,6 +136,22 @@ impl RetainedIndex {
             .map(|entry| (entry.source.partition, entry.mirrored_ms));
         let last = set.or_else(|| self.recent_clears.get(name));
         last.is_some_and(|(partition, last_ms)| partition != source && last_ms > timestamp)
+    }
+
+    /// Whether the message of `name` from `source`, in a mirrored topic, is already here or was replaced.
+    pub(super) fn has_passed(&self, name: &str, source: Source, timestamp: i64) -> bool {
+        let is_later = match self.messages.get(name) {
+            Some(entry) => {
+                entry.source.partition == source.partition && entry.source.offset >= source.offset
+            }
+            None => (self.recent_clears.get(name)).is_some_and(|(_, at_ms)| at_ms > timestamp),
+        };
+        is_later || self.has_newer(name, source.partition, timestamp)
+    }
+
+    /// Whether the retained messages of the mirrored `partition` below `end` are complete.
+    pub(super) fn is_filled(&self, partition: TopicIdPartition, end: Offset) -> bool {
+        (self.filled_gaps.get(&partition)).is_some_and(|filled| *filled >= end)
     }
 
     fn unschedule(&mut self, old: Option<Entry>) -> Option<Box<str>> {

@@ -24,10 +24,10 @@ use std::sync::Arc;
 use highwater_broker::Broker;
 use highwater_broker::access::{self, Router};
 use highwater_metadata::mapping::TopicHistory;
-use highwater_protocol_peer::{PeerRejection, Response};
+use highwater_protocol_peer::{ListRetainedGaps, PeerRejection, Response};
 use highwater_record::FrameView;
 use highwater_runtime::{Lock, interval};
-use highwater_types::{Offset, Position, TopicId, TopicIdPartition};
+use highwater_types::{LinkId, Offset, Position, TopicId, TopicIdPartition};
 
 use crate::context::{MqttContext, stats};
 use crate::delivery::message_set::MessageSetBuilder;
@@ -133,6 +133,10 @@ impl RetainedStore {
 
     pub(crate) fn handle_copied_offsets(&self, topics: &[TopicId]) -> Response<CopiedOffsets> {
         Ok(self.local_copier()?.copied_offsets(topics))
+    }
+
+    pub(crate) fn handle_gaps(&self, link: LinkId) -> Response<ListRetainedGaps> {
+        self.local_copier()?.gaps_of(link).ok_or_else(unavailable)
     }
 
     pub(crate) fn handle_admit(&self, request: &AdmitRetained) -> Response<AdmitRetained> {

@@ -259,7 +259,7 @@ impl PublishedNames {
         window: Range<u64>,
         records: &Records,
     ) {
-        let mapper = RecordMapper::new(broker, partition);
+        let mapper = RecordMapper::new(broker, partition).with_backlog();
         let history = broker.metadata().state().topic_history(partition.topic);
         let (now_ms, mut latest) = (broker.runtime().wall_ms(), self.latest.borrow_mut());
         for frame in (records.frames()).take_while(|frame| frame.offset.0 < window.end) {

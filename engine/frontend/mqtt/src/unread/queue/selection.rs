@@ -210,6 +210,7 @@ mod tests {
                 timestamp: 0,
                 headers: &[],
                 is_from_kafka: false,
+                is_backlog: false,
             },
             frame: &name.as_bytes()[..1],
             has_expired: name.ends_with("expired"),
