@@ -4,90 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_kafka_client::{ClientError, Topic};
-use highwater_metadata::TopicSettings;
 use highwater_protocol_admin::links::LinkProblem;
 use highwater_types::{ProducerEpoch, ProducerId, ProducerIdAndEpoch, TopicId};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::create_topics_response::CreatableTopicConfigs;
 use kafka_protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, InitProducerIdRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
+use super::limits::{Limit, remote_message_bytes};
 use super::produce::describe;
 use crate::remote::{Remote, RemoteError, RemoteView};
 
 /// How long the other cluster's controller may take to create topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Kafka's default `max.message.bytes`, which batches of several records need.
-const MESSAGE_BYTES_DEFAULT: u64 = 1_048_588;
-/// Room for the headers that a link adds, and for a codec that expands a record.
-const ADDED_BYTES: u64 = 64 << 10;
-
-/// A topic setting with which a higher value keeps or accepts more records. `u64::MAX` is no limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Limit {
-    key: &'static str,
-    local: u64,
-    /// What to assume if the other cluster does not show its defaults.
-    kafka_default: u64,
-}
-
-impl Limit {
-    pub(super) fn all_of(settings: &TopicSettings) -> Vec<Self> {
-        const DAY_MS: u64 = 86_400_000;
-        // A site's own default says nothing about what a larger cluster should keep.
-        let retention_ms = (!settings.has_default_retention_ms).then(|| {
-            (
-                "retention.ms",
-                settings.retention_ms.unwrap_or(u64::MAX),
-                7 * DAY_MS,
-            )
-        });
-        // Kafka before 3.6 rejects the settings for timestamps, so they need its confirmation.
-        let others = [
-            ("delete.retention.ms", settings.delete_retention_ms, DAY_MS),
-            ("min.compaction.lag.ms", settings.compaction_lag_ms_min, 0),
-            (
-                "message.timestamp.after.max.ms",
-                settings.timestamp_after_max_ms,
-                u64::MAX,
-            ),
-            (
-                "message.timestamp.before.max.ms",
-                settings.timestamp_before_max_ms,
-                u64::MAX,
-            ),
-        ];
-        let all = retention_ms.into_iter().chain(others);
-        all.map(|(key, local, kafka_default)| Self {
-            key,
-            local,
-            kafka_default,
-        })
-        .collect()
-    }
-
-    /// Whether the remote topic would lose or reject more with the `defaults` of its cluster.
-    fn is_needed(&self, defaults: &[CreatableTopicConfigs]) -> bool {
-        let shown = defaults
-            .iter()
-            .find(|config| config.name.as_str() == self.key);
-        let remote = shown.and_then(|config| config.value.as_ref()?.parse::<i64>().ok());
-        let limit = |value: i64| u64::try_from(value).ok().filter(|_| value < i64::MAX);
-        let remote = remote.map_or(self.kafka_default, |value| limit(value).unwrap_or(u64::MAX));
-        self.local > remote
-    }
-
-    fn value(&self) -> String {
-        match i64::try_from(self.local) {
-            Err(_) if self.key == "retention.ms" => "-1".to_owned(),
-            value => value.unwrap_or(i64::MAX).to_string(),
-        }
-    }
-}
 
 /// A remote topic to be created like the local topic `id`.
 #[derive(Clone, Debug)]
@@ -103,11 +34,7 @@ pub(super) struct NewTopic {
 
 impl NewTopic {
     fn configs(&self, sets_size: bool) -> Vec<CreatableTopicConfig> {
-        let size = self
-            .batch_bytes_max
-            .max(MESSAGE_BYTES_DEFAULT)
-            .saturating_add(ADDED_BYTES);
-        let size = i32::try_from(size).unwrap_or(i32::MAX);
+        let size = remote_message_bytes(self.batch_bytes_max);
         let config = |name, value: String| {
             CreatableTopicConfig::default()
                 .with_name(StrBytes::from_static_str(name))
@@ -227,7 +154,14 @@ async fn omit_needless_limits(
         BTreeMap::from_iter(results.map(|result| (result.name.to_string(), result.configs)));
     for topic in topics {
         let defaults = defaults.remove(&topic.name).flatten().unwrap_or_default();
-        topic.limits.retain(|limit| limit.is_needed(&defaults));
+        let shown = |key| {
+            defaults
+                .iter()
+                .find(|it| it.name.as_str() == key)?
+                .value
+                .as_deref()
+        };
+        topic.limits.retain(|limit| limit.exceeds(shown(limit.key)));
     }
     Ok(())
 }

@@ -379,8 +379,9 @@ fn rejection(link: &str, topic: &str, partition: u32, stop: &Stop) -> LinkProble
     LinkProblem {
         rejected_offset: Some(*offset),
         ..LinkProblem::lasting(format!(
-            "the other cluster rejects the record at offset {offset}: {reason}. Change the topic's \
-             settings there, or drop the record with `highwater link skip {link} {topic}-{partition}`"
+            "the other cluster rejects the record at offset {offset}: {reason}. Change the \
+             settings there, or drop the record with `highwater link skip {link} {topic}-{partition}`. \
+             With --all, that also drops the later ones with this error"
         ))
     }
 }

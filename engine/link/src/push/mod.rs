@@ -21,11 +21,13 @@ mod chunk;
 mod destination;
 mod headers;
 mod leaders;
+mod limits;
 mod outcome;
 mod pipeline;
 mod produce;
 mod pusher;
 mod read;
+mod request_limit;
 mod sender;
 mod session;
 mod source;
@@ -35,10 +37,11 @@ mod transfers;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::PeerRejection;
 use highwater_runtime::Lock;
-use highwater_runtime::task::{LocalBoxFuture, oneshot, timeout};
+use highwater_runtime::task::{LocalBoxFuture, oneshot, select_biased, timeout};
 use highwater_types::{LeaderEpoch, Offset, TopicIdPartition, plant};
 
 use crate::context::LinkContext;
@@ -55,16 +58,28 @@ pub(crate) struct Shared {
     transfers: transfers::Transfers,
 }
 
+/// What a skip applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Record,
+    /// Also the later records in the log that are rejected for the same cause.
+    Cause,
+}
+
 /// An operator's request to skip a rejected record.
 struct Skip {
     key: TopicIdPartition,
     offset: Offset,
+    scope: Scope,
     response: oneshot::Sender<Result<(), PeerRejection>>,
 }
 
 /// Runs until the link stops on this broker.
 pub(crate) fn run(context: &Arc<LinkContext>) -> LocalBoxFuture<'_, ()> {
-    Box::pin(pusher::Pusher::new(context).run())
+    Box::pin(async {
+        let limits = select_biased(context.stopping(), Box::pin(limits::run(context)));
+        join(pusher::Pusher::new(context).run(), limits).await;
+    })
 }
 
 /// Pauses those of `partitions` that the link pushes, because other brokers will lead them in the given
@@ -99,6 +114,7 @@ pub(crate) async fn skip(
     context: &Arc<LinkContext>,
     key: TopicIdPartition,
     offset: Offset,
+    scope: Scope,
 ) -> Result<(), PeerRejection> {
     if !context.link().is_some_and(|link| link.definition.is_push()) {
         return Err(PeerRejection::impossible("only a push link skips records"));
@@ -107,6 +123,7 @@ pub(crate) async fn skip(
     context.push.skips.lock().push(Skip {
         key,
         offset,
+        scope,
         response,
     });
     context.push.ready.notify(key);

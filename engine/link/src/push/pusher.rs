@@ -24,7 +24,7 @@ use super::read::{Read, TooLarge};
 use super::sender::{ReadResult, Sender, Window};
 use super::session::{self, Session};
 use super::source::{ReadPlan, SkipError};
-use super::{Skip, read};
+use super::{Scope, Skip, read};
 use crate::context::{COMMIT_TIMEOUT, LinkContext};
 use crate::status::{Task, note_throttling};
 
@@ -399,7 +399,13 @@ impl Pusher {
             .retain(|(skip, _)| !skip.response.is_canceled());
         for skip in std::mem::take(&mut self.skips) {
             let Skip { key, offset, .. } = skip;
-            match self.sender.skip(key, offset) {
+            let end =
+                (self.leaders.get(key)).map_or(offset, |it| it.replica.offsets().high_watermark);
+            let skipped = match skip.scope {
+                Scope::Record => self.sender.skip(key, offset),
+                Scope::Cause => self.sender.skip_cause(key, offset, end),
+            };
+            match skipped {
                 Ok(()) => {
                     self.context.runtime().mark("link.push-skipped");
                     self.leaders.has_urgent_progress = true;

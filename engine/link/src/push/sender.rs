@@ -249,6 +249,23 @@ impl Sender {
         Ok(())
     }
 
+    /// Like [`Sender::skip`], and also for the records below `end` that are rejected for the same cause.
+    pub(super) fn skip_cause(
+        &mut self,
+        key: TopicIdPartition,
+        offset: Offset,
+        end: Offset,
+    ) -> Result<(), SkipError> {
+        let stop = self
+            .sources
+            .get(&key)
+            .and_then(|source| source.stop.as_ref());
+        let cause = stop.ok_or(SkipError::NotStopped)?.cause();
+        self.skip(key, offset)?;
+        self.source_mut(key).skipped_cause = Some((cause, end));
+        Ok(())
+    }
+
     /// Why the remote topic or one of its partitions does not take the records of `key`.
     pub(super) fn problem(&self, key: TopicIdPartition) -> Option<&LinkProblem> {
         let (source, topic) = (self.sources.get(&key)?, key.topic);

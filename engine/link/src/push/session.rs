@@ -21,9 +21,10 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use super::admin::{self, ProducerIdError};
 use super::chunk::Chunk;
 use super::destination::IN_FLIGHT_MAX;
-use super::outcome::{Failure, Outcome};
+use super::outcome::{Cause, Failure, Outcome};
 use super::pipeline::Pipeline;
 use super::produce::{self, ACK_TIMEOUT, SentBatch};
+use super::request_limit::{self, RequestLimits};
 use super::sender::Sender;
 use crate::context::LinkContext;
 use crate::remote::{Remote, RemoteError, RemoteView};
@@ -43,6 +44,7 @@ pub(super) struct Session {
     pub(super) renamed: BTreeSet<TopicId>,
     calls: FuturesUnordered<LocalBoxFuture<'static, Event>>,
     brokers: BTreeMap<i32, RemoteBroker>,
+    request_limits: RequestLimits,
     metadata: Call,
     /// When metadata was last fetched, and `None` if it must be fetched whatever the sender needs.
     refreshed_at: Option<Duration>,
@@ -85,6 +87,8 @@ pub(super) enum Event {
     ProducerId(Result<ProducerIdAndEpoch, ProducerIdError>),
     Connected(i32, Result<Connection, ClientError>),
     Encoded(Request, ProduceRequest),
+    /// The result of [`request_limit::probe`].
+    Probed(i32, Option<usize>),
     Responded(Request, Result<ProduceResponse, ClientError>),
 }
 
@@ -104,6 +108,7 @@ impl Session {
             accepted_codecs: &Codec::ALL,
             calls: FuturesUnordered::new(),
             brokers: BTreeMap::new(),
+            request_limits: RequestLimits::default(),
             metadata: Call::new(),
             refreshed_at: None,
             producer_id: Call::new(),
@@ -209,6 +214,7 @@ impl Session {
                 self.brokers.remove(&id);
                 sender.fail_broker(id, &produce::unreachable(&error), now);
             }
+            Event::Probed(id, refused_len) => self.request_limits.on_probed(id, refused_len, now),
             Event::Encoded(request, encoded) => self.on_encoded(request, &encoded),
             Event::Responded(request, result) => self.on_responded(request, result, sender, now),
         }
@@ -320,15 +326,9 @@ impl Session {
         pipeline.on_completed(request.len, now.saturating_sub(request.started_at));
         let response = match result {
             Ok(response) => response,
-            Err(error) => {
-                self.context.runtime().mark("link.push-outcome-unknown");
-                let outcome = Outcome::Unknown(produce::unreachable(&error));
-                for batch in request.batches {
-                    sender.complete(batch.pair, batch.attempt, outcome.clone(), now);
-                }
-                return;
-            }
+            Err(error) => return self.on_lost(&request, &error, sender, now),
         };
+        (self.request_limits).on_response(request.broker, request.largest_batch_len());
         let partitions = BTreeMap::from_iter(response.responses.iter().flat_map(|topic| {
             let partitions = topic.partition_responses.iter();
             partitions.map(|partition| ((topic.name.as_str(), partition.index), partition))
@@ -354,6 +354,33 @@ impl Session {
         }
     }
 
+    fn on_lost(
+        &mut self,
+        request: &Request,
+        error: &ClientError,
+        sender: &mut Sender,
+        now: Duration,
+    ) {
+        self.context.runtime().mark("link.push-outcome-unknown");
+        let (id, len) = (request.broker, request.largest_batch_len());
+        let is_closed = matches!(error, ClientError::Lost { .. });
+        for batch in &request.batches {
+            let outcome = if is_closed && self.request_limits.refuses(id, batch.wire_len, now) {
+                Outcome::Rejected {
+                    reason: request_limit::REASON.to_owned(),
+                    cause: Cause::Size,
+                }
+            } else {
+                Outcome::Unknown(produce::unreachable(error))
+            };
+            sender.complete(batch.pair, batch.attempt, outcome, now);
+        }
+        if is_closed && self.request_limits.on_lost(id, len, now) {
+            let probe = request_limit::probe(Arc::clone(&self.context), id, len);
+            self.spawn(async move { Event::Probed(id, probe.await) });
+        }
+    }
+
     fn replace_codec(&mut self, rejected: Codec) {
         if rejected == self.codec && rejected != Codec::None {
             self.codec = produce::fallback_codec(rejected);
@@ -364,6 +391,16 @@ impl Session {
                 self.codec
             );
         }
+    }
+}
+
+impl Request {
+    fn largest_batch_len(&self) -> usize {
+        self.batches
+            .iter()
+            .map(|batch| batch.wire_len)
+            .max()
+            .unwrap_or(0)
     }
 }
 

@@ -37,6 +37,8 @@ pub(super) struct Source {
     /// Since when the metadata has shown fewer remote partitions than `partition_count`.
     fewer_partitions_since: Option<Duration>,
     pub(super) stop: Option<Stop>,
+    /// The cause for which rejected records are skipped at once, and the offset at which that ends.
+    pub(super) skipped_cause: Option<(String, Offset)>,
     pub(super) missed_count: u64,
     pub(super) skipped_count: u64,
     /// The bytes of its chunks, and those reserved for its read.
@@ -66,6 +68,13 @@ pub(super) struct Stop {
     /// The other cluster's error.
     pub(super) reason: String,
     pub(super) retry_at: Duration,
+}
+
+impl Stop {
+    /// `reason` without the sizes, offsets and timestamps that differ between records.
+    pub(super) fn cause(&self) -> String {
+        self.reason.replace(|it: char| it.is_ascii_digit(), "")
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,6 +149,7 @@ impl Source {
             partition_count: progress.remote_partition_count,
             fewer_partitions_since: None,
             stop: None,
+            skipped_cause: None,
             missed_count: progress.missed_count,
             skipped_count: progress.skipped_count,
             held_len: 0,
@@ -286,6 +296,12 @@ impl Source {
         {
             self.stop = Some(new);
         }
+    }
+
+    /// The offset of the record at which it has stopped, if the operator has skipped its cause.
+    pub(super) fn skippable_stop(&self) -> Option<Offset> {
+        let (stop, (cause, end)) = self.stop.as_ref().zip(self.skipped_cause.as_ref())?;
+        (stop.offset < *end && stop.cause() == *cause).then_some(stop.offset)
     }
 
     /// Treats the rejected record at `offset` as acknowledged.

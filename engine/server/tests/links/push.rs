@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_broker::access::Router;
 use highwater_metadata::acl::{Acl, Operation, PatternType, Permission, ResourceType};
-use highwater_protocol_admin::links::{AddLink, BrokerLinkStatus, SkipLinkRecord};
+use highwater_protocol_admin::links::{AddLink, BrokerLinkStatus, SkipLinkRecord, SkipLinkRecords};
 use highwater_protocol_kafka::batch::{self, WireRecord};
 use highwater_protocol_mqtt::{Packet, Publish, QoS, Sender, Version};
 use highwater_protocol_peer::{Request, Response};
@@ -449,5 +449,104 @@ fn a_link_that_cannot_read_its_log_is_blocked_until_it_can() {
         runtime.sleep(Duration::from_secs(60)).await;
         assert_eq!(site.settle().await.partitions[0].problem, None);
         assert_eq!(hub.values().await, ["a"]);
+    });
+}
+
+#[test]
+fn a_flipped_bit_blocks_the_link_at_its_offset() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let (mut site, mut hub) = start(&runtime, &[]).await;
+        site.produce(&["a"]).await;
+        site.produce(&["damaged"]).await;
+        site.produce(&["c"]).await;
+        let (disk, path) = (runtime.sim_disk(), "t-0/0.msg");
+        let find = |bytes: &[u8]| bytes.windows(7).position(|it| it == b"damaged");
+        let position = disk.peek(path, find).flatten().expect("it is stored");
+        assert!(disk.corrupt(path, position as u64, 0));
+        site.push_to(HUB, 0).await;
+        runtime.sleep(Duration::from_secs(60)).await;
+        let problem = site.settle().await.partitions.remove(0).problem;
+        let problem = problem.expect("it is blocked");
+        assert!(
+            problem.needs_operator && problem.message.contains("offset 1"),
+            "{problem:?}"
+        );
+        assert_eq!(hub.values().await, ["a"]);
+    });
+}
+
+#[test]
+fn one_skip_covers_all_records_above_the_limit_on_requests() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let mut site = Node::start(&runtime, SITE, &[]).await;
+        let limit = [("socket.request.max.bytes", "200000")];
+        let mut hub = Node::start(&runtime.machine(HUB), HUB, &limit).await;
+        // No codec shrinks it enough.
+        let digits = |_| format!("{:016x}", runtime.draw("digits"));
+        let large = String::from_iter((0..40_000).map(digits));
+        for value in ["a", &large, "b", &large, &large, "c"] {
+            site.produce(&[value]).await;
+        }
+        site.push_to(HUB, 0).await;
+        runtime.sleep(Duration::from_secs(60)).await;
+        let problem = site.settle().await.partitions.remove(0).problem;
+        let problem = problem.expect("it is blocked");
+        assert!(
+            problem.message.contains("socket.request.max.bytes")
+                && problem.rejected_offset == Some(Offset(1)),
+            "{problem:?}"
+        );
+        let skip = SkipLinkRecord {
+            name: "up".to_owned(),
+            topic: "t".to_owned(),
+            partition: 0,
+            offset: Offset(1),
+        };
+        site.admin(SkipLinkRecords(skip))
+            .await
+            .expect("it has stopped there");
+        runtime.sleep(Duration::from_secs(60)).await;
+        assert_eq!(hub.values().await, ["a", "b", "c"]);
+
+        // A record that is written afterwards needs a decision of its own.
+        site.produce(&[&large]).await;
+        runtime.sleep(Duration::from_secs(60)).await;
+        let partition = site.settle().await.partitions.remove(0);
+        let rejected = partition.problem.and_then(|it| it.rejected_offset);
+        assert_eq!((partition.skipped_count, rejected), (3, Some(Offset(6))));
+    });
+}
+
+#[test]
+fn a_limit_that_is_raised_later_follows_once_and_is_never_lowered() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let (mut site, mut hub) = start(&runtime, &[]).await;
+        site.produce(&["a"]).await;
+        site.push_to(HUB, 0).await;
+        site.settle().await;
+        for (is_local, value, expected) in [
+            (true, "8640000000", "8640000000"),
+            (true, "1000000", "8640000000"),
+            (false, "864000000", "864000000"),
+            (true, "-1", "-1"),
+            (false, "864000000", "864000000"),
+        ] {
+            let client = if is_local {
+                &mut site.client
+            } else {
+                &mut hub.client
+            };
+            configure(client, (TOPIC, "t"), "retention.ms", Some(value)).await;
+            site.settle().await;
+            let state = hub.broker.metadata().state();
+            assert_eq!(
+                state.topic("t").unwrap().configs["retention.ms"],
+                expected,
+                "{value}"
+            );
+        }
     });
 }

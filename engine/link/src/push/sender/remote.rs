@@ -364,6 +364,10 @@ impl Sender {
                     remote_partition: index,
                     ..stop
                 });
+                if let Some(offset) = self.source_mut(pair.source()).skippable_stop() {
+                    // If it is in flight again, its next rejection skips it.
+                    _ = self.skip(pair.source(), offset);
+                }
             }
             Effect::TooLarge(len) => {
                 let target = self.targets.entry(topic).or_default();

@@ -10,6 +10,7 @@ use highwater_types::TopicId;
 
 use super::{Call, Event, Session};
 use crate::push::admin::{self, NewTopic, Unusable};
+use crate::push::limits::Limit;
 use crate::push::sender::Sender;
 use crate::push::target::NO_LEADER;
 use crate::remote::{RemoteError, RemoteView};
@@ -118,7 +119,7 @@ impl Session {
             name,
             partition_count: topic.partitions.len(),
             batch_bytes_max: settings.batch_bytes_max,
-            limits: admin::Limit::all_of(&settings),
+            limits: Limit::all_of(&settings),
             cleanup_policy: match (policy.compact, policy.delete) {
                 (true, true) => "compact,delete",
                 (true, false) => "compact",
