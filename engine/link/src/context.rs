@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_broker::{Broker, Rate, TokenBucket};
 use highwater_kafka_client::Dialer;
 use highwater_partition::Partition;
-use highwater_protocol_admin::links::BrokerLinkStatus;
+use highwater_protocol_admin::links::{BrokerLinkStatus, PAUSED};
 use highwater_protocol_peer::Request;
 use highwater_runtime::task::{Notify, timeout};
 use highwater_runtime::{Gauge, Lock, Runtime};
@@ -82,6 +82,11 @@ impl LinkContext {
         self.broker.metadata().state().links().get(self.id).cloned()
     }
 
+    /// Whether the link must send no request to the other cluster.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.broker.metadata().state().links().is_paused(self.id)
+    }
+
     /// Tells the tasks to end, because the link was removed or the broker shuts down.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
@@ -98,7 +103,11 @@ impl LinkContext {
     }
 
     pub(crate) fn report(&self) -> BrokerLinkStatus {
-        self.status.report(self.broker.metadata().broker())
+        let mut report = self.status.report(self.broker.metadata().broker());
+        if self.is_paused() {
+            report.failure = Some(PAUSED.to_owned());
+        }
+        report
     }
 
     /// The partitions of the link that this broker leads, by topic name and index. None while its

@@ -44,6 +44,9 @@ message! {
 
     /// [`SkipLinkRecord`], for the leader of the partition.
     key 506, version 1: SkipAtLeader(pub SkipLinkRecord) -> ();
+
+    /// [`highwater_protocol_admin::links::SkipLinkRecords`], for the leader of the partition. From level 3 on.
+    key 507, version 1: SkipAllAtLeader(pub SkipLinkRecord) -> ();
 }
 
 message! {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use highwater_broker::Broker;
 use highwater_kafka_client::{Client, ClientError, ClientOptions, Cluster, Dialer};
 use highwater_metadata::links::LinkError;
+use highwater_protocol_admin::links::PAUSED;
 use highwater_runtime::Gauge;
 use highwater_types::{Link, LinkDefinition};
 
@@ -27,6 +28,8 @@ pub(crate) enum RemoteError {
     OtherDestination { expected: String, found: String },
     #[error("the id of the other cluster is not stored yet, which needs this cluster's controller")]
     Unidentified,
+    #[error("{PAUSED}")]
+    Paused,
 }
 
 /// The connections of one task to the other cluster.
@@ -60,6 +63,9 @@ impl Remote {
         topics: Option<&[String]>,
         creates: bool,
     ) -> Result<RemoteView, RemoteError> {
+        if self.context.is_paused() {
+            return Err(RemoteError::Paused);
+        }
         let (mut link, mut client) = self.client()?;
         if link.remote_cluster_id.is_none() {
             // Without topics, so that nothing is created in a cluster that is then rejected.
@@ -139,10 +145,15 @@ pub(crate) fn new_client(
     let options = ClientOptions {
         bootstrap: definition.bootstrap.clone(),
         login: definition.login.clone(),
-        client_id: format!("highwater-link-{}", definition.name),
+        client_id: client_id(definition),
         memory: memory.clone(),
     };
     Client::new(broker.runtime(), dialer, options)
+}
+
+/// The client id that the other cluster sees.
+pub(crate) fn client_id(definition: &LinkDefinition) -> String {
+    format!("highwater-link-{}", definition.name)
 }
 
 /// The id under which `cluster` is stored. Some implementations of the protocol report none.

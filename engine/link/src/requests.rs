@@ -9,17 +9,19 @@ use highwater_broker::commit_rejection;
 use highwater_metadata::CommitError;
 use highwater_metadata::links::{LinkError, check_definition};
 use highwater_protocol_admin::links::{
-    AddLink, DescribeLinks, LinkAdded, LinkStatus, PromoteLink, RemoveLink, SkipLinkRecord,
+    AddLink, CompareLink, DescribeLinks, LinkAdded, LinkStatus, PromoteLink, RemoveLink,
+    SkipLinkRecord, SkipLinkRecords,
 };
-use highwater_protocol_peer::{Handlers, PeerRejection, Request, Response};
+use highwater_protocol_peer::{Handlers, PeerRejection, ReadSourceRetained, Request, Response};
 use highwater_runtime::task::timeout;
-use highwater_types::{Link, LinkDefinition, LinkDirection, TopicIdPartition};
+use highwater_types::{ClusterLevel, Link, LinkDefinition, LinkDirection, TopicIdPartition};
 
 use crate::context::LinkContext;
 use crate::peer::{
     DeleteLink, DescribeLinkedEnds, DescribeLocalLinks, IdentifyLink, PromoteAtController, PutLink,
-    SkipAtLeader, StoreLinkProgress,
+    SkipAllAtLeader, SkipAtLeader, StoreLinkProgress,
 };
+use crate::push::Scope;
 use crate::{Links, mirror, push, remote};
 
 /// How long `link add` tries the other cluster before it adds the link without a result.
@@ -45,13 +47,20 @@ impl Links {
         handlers.add(self, async |this, _, request: PromoteLink| {
             this.call_controller(PromoteAtController(request)).await
         });
+        handlers.add(self, async |this, _, request: CompareLink| {
+            Box::pin(mirror::compare(&this.running(&request.name)?)).await
+        });
         handlers.add(self, async |this, _, request: SkipLinkRecord| {
-            let (router, key) = (
-                Router::shared(Arc::clone(&this.broker)),
-                this.partition_of(&request)?,
-            );
-            router
-                .call_leader(key, SkipAtLeader(request), RESPONSE_TIMEOUT)
+            this.call_leader(this.partition_of(&request)?, SkipAtLeader(request))
+                .await
+        });
+        handlers.add(self, async |this, _, SkipLinkRecords(request)| {
+            if this.broker.level() < ClusterLevel::WHOLE_COPIES {
+                return Err(PeerRejection::impossible(
+                    "--all needs cluster level 3; see `highwater cluster upgrade status`",
+                ));
+            }
+            this.call_leader(this.partition_of(&request)?, SkipAllAtLeader(request))
                 .await
         });
         self.add_peer_handlers(handlers);
@@ -114,7 +123,30 @@ impl Links {
         });
         handlers.add(self, async |this, _, SkipAtLeader(request)| {
             let key = this.partition_of(&request)?;
-            push::skip(&this.running(&request.name)?, key, request.offset).await
+            push::skip(
+                &this.running(&request.name)?,
+                key,
+                request.offset,
+                Scope::Record,
+            )
+            .await
+        });
+        handlers.add(self, async |this, _, SkipAllAtLeader(request)| {
+            let key = this.partition_of(&request)?;
+            push::skip(
+                &this.running(&request.name)?,
+                key,
+                request.offset,
+                Scope::Cause,
+            )
+            .await
+        });
+        handlers.add(self, async |this, _, request: ReadSourceRetained| {
+            let mirror = this.broker.metadata().state().links().mirror(request.topic);
+            let context = mirror.and_then(|mirror| this.context(mirror.link));
+            let context =
+                context.ok_or_else(|| PeerRejection::unavailable("no link runs for it"))?;
+            mirror::read_retained(&context, request).await
         });
     }
 
@@ -194,6 +226,11 @@ impl Links {
     async fn call_controller<R: Request>(&self, request: R) -> Response<R> {
         let response = self.broker.call_controller(request, COMMAND_TIMEOUT).await;
         response.map_err(PeerRejection::unavailable)?
+    }
+
+    async fn call_leader<R: Request>(&self, key: TopicIdPartition, request: R) -> Response<R> {
+        let router = Router::shared(Arc::clone(&self.broker));
+        router.call_leader(key, request, RESPONSE_TIMEOUT).await
     }
 
     fn named(&self, name: &str) -> Result<Arc<Link>, PeerRejection> {

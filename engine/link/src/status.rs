@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::time::Duration;
 
+use highwater_metadata::state::RETAINED_TOPIC;
 use highwater_protocol_admin::links::{
-    BrokerLinkStatus, GroupLinkStatus, LinkProblem, PartitionLinkStatus,
+    BrokerLinkStatus, GroupLinkStatus, LinkProblem, PAUSED, PartitionLinkStatus,
 };
 use highwater_runtime::{Lock, LogLimiter, Runtime, info, warn};
 use highwater_types::BrokerId;
+
+const RETAINED_PROBLEM_LIFETIME: Duration = Duration::from_secs(20);
 
 /// The tasks that send requests to the other cluster. Each can fail by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +58,10 @@ struct State {
     partitions: Vec<PartitionLinkStatus>,
     topic_problems: Vec<(String, LinkProblem)>,
     groups: Vec<GroupLinkStatus>,
+    /// Why the source's retained messages could not be read, and until when that is reported.
+    retained_problem: Option<(LinkProblem, Duration)>,
+    /// From the controller: the pushed topics whose raised limits are not copied.
+    limit_problems: Vec<(String, LinkProblem)>,
 }
 
 impl StatusBoard {
@@ -72,6 +80,10 @@ impl StatusBoard {
     pub(crate) fn fail(&self, task: Task, failure: &dyn Display) {
         let mut state = self.state.lock();
         let failure = highwater_types::escaped(&failure.to_string(), &[]);
+        if failure == PAUSED {
+            // The report has it for exactly as long as it applies.
+            return;
+        }
         self.runtime.mark("link.failed");
         if self.failure_log.allows(self.runtime.mono()) {
             warn!(
@@ -126,6 +138,20 @@ impl StatusBoard {
         state.topic_problems = problems;
     }
 
+    /// Reports the outcome of a read of the source's retained messages. The reader may move to another
+    /// broker, so a problem ends unless it is reported again.
+    pub(crate) fn set_retained_problem(&self, problem: Option<LinkProblem>) {
+        let until = self.runtime.mono() + RETAINED_PROBLEM_LIFETIME;
+        self.state.lock().retained_problem = problem.map(|problem| (problem, until));
+    }
+
+    /// Replaces the pushed topics whose raised limits are not copied.
+    pub(crate) fn set_limit_problems(&self, problems: Vec<(String, LinkProblem)>) {
+        let mut state = self.state.lock();
+        self.log_new(&state.limit_problems, &problems);
+        state.limit_problems = problems;
+    }
+
     /// Replaces the groups whose offsets are copied.
     pub(crate) fn set_groups(&self, groups: Vec<GroupLinkStatus>) {
         self.state.lock().groups = groups;
@@ -133,6 +159,10 @@ impl StatusBoard {
 
     pub(crate) fn report(&self, broker: BrokerId) -> BrokerLinkStatus {
         let state = self.state.lock();
+        let retained = state.retained_problem.clone();
+        let retained = retained.filter(|(_, until)| self.runtime.mono() < *until);
+        let mut topic_problems = [&state.topic_problems[..], &state.limit_problems].concat();
+        topic_problems.extend(retained.map(|(problem, _)| (RETAINED_TOPIC.to_owned(), problem)));
         BrokerLinkStatus {
             name: self.name.clone(),
             broker,
@@ -141,7 +171,7 @@ impl StatusBoard {
             wire_bytes: state.wire_bytes,
             looped_count: state.looped_count,
             partitions: state.partitions.clone(),
-            topic_problems: state.topic_problems.clone(),
+            topic_problems,
             groups: state.groups.clone(),
         }
     }

@@ -4,12 +4,15 @@ mod backlog;
 mod mirror;
 mod pull;
 mod push;
+mod standby;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
-use highwater_protocol_admin::links::{AddLink, DescribeLinks, PromoteLink, Promotion};
+use highwater_protocol_admin::links::{
+    AddLink, CompareLink, DescribeLinks, PromoteLink, Promotion,
+};
 use highwater_protocol_admin::links::{LinkStatus, PartitionLinkStatus};
 use highwater_protocol_peer::{Request, Response};
 use highwater_testbed::{NodeConfig, TestCluster, TestRuntime};
@@ -84,6 +87,14 @@ impl World {
         self.admin(PromoteLink { name })
             .await
             .expect("the link exists")
+    }
+
+    /// What the source has, and the link does not copy.
+    async fn left_out(&self) -> Vec<String> {
+        let name = "old".to_owned();
+        let comparison = self.admin(CompareLink { name }).await;
+        let missing = comparison.expect("the source responds").missing;
+        missing.iter().map(ToString::to_string).collect()
     }
 
     async fn status(&self) -> LinkStatus {

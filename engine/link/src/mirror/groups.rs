@@ -10,10 +10,12 @@ use highwater_broker::coordinator::{CALL_TIMEOUT, partition_of};
 use highwater_metadata::state::OFFSETS_TOPIC;
 use highwater_protocol_admin::links::{GroupLinkStatus, LinkProblem};
 use highwater_protocol_peer::{
-    CopyGroupOffsets, CopyOutcome, CopyRound, CreateOffsetsTopic, GroupOffsets,
+    CopyGroupOffsets, CopyOutcome, CopyRound, CopyShareOffsets, CreateOffsetsTopic, GroupOffsets,
+    Request,
 };
-use highwater_types::{Link, LinkDirection, NamePatterns, TopicIdPartition, plant};
+use highwater_types::{ClusterLevel, Link, LinkDirection, NamePatterns, TopicIdPartition, plant};
 
+use super::group_settings;
 use super::lost_offsets::{self, Source};
 use super::mirrored_topics::MirroredTopics;
 use super::partitions::{Verified, verify};
@@ -113,7 +115,7 @@ async fn copy_selected(
         problems.insert(name, problem);
         copies.push(offsets);
     }
-    let outcomes = store(context, round, copies, read.failure.is_none()).await;
+    let outcomes = store(context, round, copies, &read, read.failure.is_none()).await;
     let source = Source {
         remote,
         view: &view,
@@ -122,6 +124,7 @@ async fn copy_selected(
     };
     // The next round repeats it, and a promotion waits for it.
     let _ = Box::pin(lost_offsets::remove(context, &source, round)).await;
+    let _ = Box::pin(group_settings::copy(context, &view, &read)).await;
 
     let mut known = context.mirror.groups.lock();
     known.retain(|name, _| problems.contains_key(name));
@@ -180,13 +183,36 @@ pub(super) fn limit(
     (GroupOffsets { group, offsets }, problem)
 }
 
-/// Sends `groups` to their coordinators, and returns the outcome for each. With `is_complete`, the
-/// offsets that were copied for other groups begin to expire.
+/// Sends `groups`, which are from `read`, to their coordinators, and returns the outcome for each. With
+/// `is_complete`, the offsets that were copied for other consumer groups begin to expire.
 pub(super) async fn store(
     context: &LinkContext,
     round: CopyRound,
     groups: Vec<GroupOffsets>,
+    read: &SourceGroups,
     is_complete: bool,
+) -> BTreeMap<String, CopyOutcome> {
+    let is_share = |it: &GroupOffsets| read.groups[&it.group].as_ref().is_ok_and(|it| it.is_share);
+    let (shared, others): (Vec<_>, _) = groups.into_iter().partition(is_share);
+    let mut outcomes = send(context, round, others, is_complete, |request| request).await;
+    plant!("mirror-omits-share-groups" => let shared = Vec::from_iter(shared.into_iter().map(|it| GroupOffsets { offsets: Vec::new(), ..it })));
+    if context.broker.level() >= ClusterLevel::WHOLE_COPIES {
+        outcomes.extend(send(context, round, shared, false, CopyShareOffsets).await);
+    } else {
+        let why = "share groups need cluster level 3; see `highwater cluster upgrade status`";
+        let outcome = CopyOutcome::Unavailable(why.to_owned());
+        outcomes.extend(shared.into_iter().map(|it| (it.group, outcome.clone())));
+    }
+    outcomes
+}
+
+/// Sends each coordinator its part of `groups`, in the request that `wrap` returns.
+async fn send<R: Request<Response = Vec<CopyOutcome>>>(
+    context: &LinkContext,
+    round: CopyRound,
+    groups: Vec<GroupOffsets>,
+    is_complete: bool,
+    wrap: fn(CopyGroupOffsets) -> R,
 ) -> BTreeMap<String, CopyOutcome> {
     let (metadata, router) = (
         context.broker.metadata(),
@@ -222,7 +248,7 @@ pub(super) async fn store(
             is_complete,
         };
         let key = TopicIdPartition::new(topic.id, partition);
-        let (outcomes, why) = match router.call_leader(key, request, CALL_TIMEOUT).await {
+        let (outcomes, why) = match router.call_leader(key, wrap(request), CALL_TIMEOUT).await {
             Ok(outcomes) => (outcomes, "the coordinator has omitted it".to_owned()),
             Err(rejection) => (Vec::new(), rejection.to_string()),
         };

@@ -19,9 +19,11 @@ pub(super) struct MirroredTopics {
 #[derive(Debug)]
 pub(super) struct MirroredTopic {
     pub(super) local: Arc<Topic>,
-    source_id: TopicId,
+    pub(super) source_id: TopicId,
     /// Whether a leader has found that the source's topic was created again.
     is_recreated: bool,
+    /// Whether a leader has stopped with [`PullStop::MissedTombstones`], and none for another reason.
+    pub(super) lacks_tombstones: bool,
 }
 
 /// Why the source's topic of some name cannot be copied.
@@ -49,7 +51,11 @@ impl MirroredTopics {
             let local = Arc::clone(state.topic_by_id(id)?);
             let stop_of = |key| pull_progress(state, link, key)?.stop;
             let is_recreated = keys_of(&local).any(|key| stop_of(key) == Some(PullStop::Recreated));
+            let mut stops = keys_of(&local).filter_map(stop_of).peekable();
+            let lacks_tombstones =
+                stops.peek().is_some() && stops.all(|stop| stop == PullStop::MissedTombstones);
             let topic = MirroredTopic {
+                lacks_tombstones,
                 local,
                 source_id: mirror.source_id,
                 is_recreated,

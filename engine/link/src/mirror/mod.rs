@@ -3,18 +3,22 @@
 //! ```text
 //!  every few seconds   topics:  Metadata, DescribeConfigs --> create, adopt, grow, configure
 //!  every few seconds   groups:  ListGroups, OffsetFetch --> limit to the local records --> coordinators
+//!  on request          compare: finds what the source has and the link does not copy
 //!  on request          promote: interrupts both, verifies, copies the final offsets, removes the link
 //! ```
 //! A round can be cancelled at any await: each commit checks what it relies on, and the coordinators
 //! reject the offsets of an earlier round.
 
+mod comparison;
 mod findings;
+mod group_settings;
 mod groups;
 mod lost_offsets;
 mod mirrored_topics;
 mod obstacles;
 mod partitions;
 mod promotion;
+mod retained;
 mod settings;
 mod source;
 mod source_groups;
@@ -36,8 +40,10 @@ use crate::context::LinkContext;
 use crate::remote::Remote;
 use crate::status::Task;
 
+pub(crate) use comparison::compare;
 pub(crate) use partitions::describe_ends;
 pub(crate) use promotion::promote;
+pub(crate) use retained::read_retained;
 
 /// The shortest and the longest pause between two successful rounds.
 const PAUSE_MIN: Duration = Duration::from_secs(2);

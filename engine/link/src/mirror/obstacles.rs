@@ -1,9 +1,7 @@
 //! Decides whether a partition or a group allows the promotion of its link.
 
-use std::collections::BTreeMap;
-
 use highwater_kafka_client::Cluster;
-use highwater_types::{NamePatterns, Offset};
+use highwater_types::Offset;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 
 use super::mirrored_topics::{TopicFault, source_topic};
@@ -31,10 +29,10 @@ pub(super) enum Obstacle {
     )]
     NoTopics,
     #[error(
-        "{pattern:?} in --groups selects no group of the source, and the offsets of groups such as \
-         {omitted:?} would not be copied. Correct the pattern, in which * stands for any text, or remove it"
+        "the retained messages that are older than its records are not copied yet. Repeat the command; if \
+         that lasts, see `highwater link status`"
     )]
-    UnusedPattern { pattern: String, omitted: String },
+    RetainedGap,
     #[error(transparent)]
     Partition(PartitionFault),
     #[error(transparent)]
@@ -105,24 +103,6 @@ pub(super) fn check_group(
         _ if before.offsets != after.offsets => Err(Obstacle::NewOffsets),
         _ => Ok(()),
     }
-}
-
-/// The first of `patterns` that includes none of the `selected` groups. A group that was requested by
-/// name need not exist.
-pub(super) fn unused_pattern<'a>(
-    patterns: &'a NamePatterns,
-    selected: &BTreeMap<String, Result<SourceGroup, GroupFault>>,
-) -> Option<&'a str> {
-    let is_absent = |group: &SourceGroup| {
-        group.offsets.is_empty() && !group.has_other_offsets && group.has_members != Some(true)
-    };
-    let existing = selected
-        .iter()
-        .filter(|(_, group)| !group.as_ref().is_ok_and(is_absent));
-    patterns.including().find(|pattern| {
-        let single = NamePatterns(vec![(*pattern).to_owned()]);
-        !existing.clone().any(|(name, _)| single.matches(name))
-    })
 }
 
 /// Whether `other`, from another broker of the source, shows that `cluster` is outdated.
@@ -197,6 +177,7 @@ mod tests {
                 offsets: offsets.into_iter().collect(),
                 has_other_offsets,
                 has_members: Some(has_members),
+                is_share: false,
             })
         };
         let same = |group| check_group(Some(&group), Some(&group));

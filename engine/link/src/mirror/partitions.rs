@@ -13,7 +13,7 @@ use super::mirrored_topics::{MirroredTopics, TopicFault, keys_of, pull_progress}
 use super::source_logs::{epoch_ends, source_partitions};
 use crate::context::LinkContext;
 use crate::peer::{DescribeLinkedEnds, LinkedEnd};
-use crate::pull::copied_epoch;
+use crate::pull::{MISSED_TOMBSTONES, copied_epoch};
 use crate::remote::RemoteView;
 
 /// How long a local leader may take to respond. It reads only its memory.
@@ -37,6 +37,11 @@ pub(super) enum PartitionFault {
          it with `highwater link promote --force`"
     )]
     HasOwnRecords,
+    #[error(
+        "{MISSED_TOMBSTONES}. Delete the topic here to copy it again, or keep it with `highwater link \
+         promote --force`"
+    )]
+    MissedTombstones,
     #[error("it has no leader here, or that has not responded")]
     NoLeader,
     #[error("{0}")]
@@ -200,6 +205,7 @@ impl From<PullStop> for PartitionFault {
             PullStop::Truncated { .. } => Self::Truncated,
             PullStop::Recreated => TopicFault::Recreated.into(),
             PullStop::HasOwnRecords => Self::HasOwnRecords,
+            PullStop::MissedTombstones => Self::MissedTombstones,
         }
     }
 }

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
 use highwater_metadata::MetadataState;
 use highwater_metadata::links::LinkError;
-use highwater_metadata::state::OFFSETS_TOPIC;
+use highwater_metadata::state::{OFFSETS_TOPIC, RETAINED_TOPIC};
 use highwater_protocol_admin::links::Promotion;
 use highwater_protocol_peer::{CopyOutcome, CopyRound, PeerRejection};
 use highwater_runtime::task::{LocalBoxFuture, timeout};
@@ -26,15 +26,13 @@ use super::findings::Findings;
 use super::groups::{self, outcome_problem, patterns, read_selected};
 use super::lost_offsets::{self, Source};
 use super::mirrored_topics::{MirroredTopics, TopicFault, keys_of, pull_progress, source_topic};
-use super::next_round;
-use super::obstacles::{
-    Obstacle, SourceEnds, check_group, check_partition, is_outdated_by, unused_pattern,
-};
+use super::obstacles::{Obstacle, SourceEnds, check_group, check_partition, is_outdated_by};
 use super::partitions::{PartitionFault, Verified, verify};
-use super::source::{call, shown, wire};
-use super::source_groups::{GroupFault, GroupQuery, SourceGroups};
+use super::source::{call, wire};
+use super::source_groups::{GroupFault, SourceGroups};
 use super::source_logs::{ByPartition, Watermark, source_partitions, watermarks};
 use super::topics::{self, Problems, has_wildcards};
+use super::{group_settings, next_round, retained};
 use crate::context::LinkContext;
 use crate::remote::{Remote, RemoteView};
 use crate::requests::link_rejection;
@@ -47,8 +45,6 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(13);
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const FORCE: &str = "If the source is gone for good, use --force";
-const NOT_COPIED: &str =
-    "Users, ACLs, quotas, share groups and stored MQTT sessions were not copied";
 
 /// The source at one end of the quiet period.
 struct Snapshot {
@@ -115,11 +111,10 @@ pub(crate) fn promote(
             "promoted link {}: its topics are writable", context.name
         );
         broker.await_propagation().await;
-        let notes = attempt.notes.into_lines().into_iter();
         Ok(Promotion::Done {
             topic_count: snapshot.mirrored.iter().count() as u32,
             group_count,
-            notes: notes.chain([NOT_COPIED.to_owned()]).collect(),
+            notes: attempt.notes.into_lines(),
         })
     })
 }
@@ -136,18 +131,18 @@ impl Attempt<'_> {
         let before = self.snapshot().await?;
         let partitions = source_partitions(&before.mirrored, &before.view.cluster);
         let ends = watermarks(&before.view.client, &partitions, Watermark::High).await;
-        let runtime = self.context.runtime();
-        let unselected = timeout(runtime, QUIET_PERIOD, self.check_unselected(&before));
-        join(runtime.sleep(QUIET_PERIOD), unselected).await;
+        self.context.runtime().sleep(QUIET_PERIOD).await;
 
         let after = self.snapshot().await?;
         let verified = self.check_partitions(&ends, &after).await;
         self.check_topics(&after);
         self.check_groups(&before, &after);
         self.check_brokers(&after).await;
+        self.check_retained(&after).await;
         self.conclude()?;
         let group_count = self.store_offsets(round, &after, &verified).await;
         self.remove_lost_offsets(round, &after).await;
+        self.copy_group_settings(&after).await;
         self.conclude()?;
         Ok((after, group_count))
     }
@@ -184,32 +179,6 @@ impl Attempt<'_> {
         })
     }
 
-    /// Groups may be left out on purpose, but a pattern that selects none was meant for some of them.
-    async fn check_unselected(&mut self, snapshot: &Snapshot) {
-        let Snapshot { view, mirrored, .. } = snapshot;
-        let query = GroupQuery {
-            selects: &|name| !patterns(&view.link).matches(name),
-            named: BTreeSet::new(),
-            is_final: false,
-        };
-        let read = SourceGroups::read(view, mirrored, &query, &self.context.memory).await;
-        let mut omitted = None;
-        for (name, group) in &read.groups {
-            if group.as_ref().is_ok_and(|group| !group.offsets.is_empty()) {
-                let note = "the group has offsets in these topics at the source, which were not \
-                            copied because --groups does not select it";
-                self.notes.add(name, note);
-                omitted.get_or_insert(name);
-            }
-        }
-        if let Some((omitted, selected)) = omitted.zip(snapshot.groups.as_ref())
-            && let Some(pattern) = unused_pattern(patterns(&view.link), &selected.groups)
-        {
-            let (pattern, omitted) = (shown(pattern), shown(omitted));
-            self.reject("the link", &Obstacle::UnusedPattern { pattern, omitted });
-        }
-    }
-
     /// Checks that each selected topic is mirrored with all of its partitions.
     fn check_topics(&mut self, snapshot: &Snapshot) {
         if snapshot.mirrored.iter().next().is_none() {
@@ -244,7 +213,7 @@ impl Attempt<'_> {
         let verified = verify(self.context, view, mirrored, &mirrored.keys().collect()).await;
         let partitions = source_partitions(mirrored, &view.cluster);
         let list = |watermark| watermarks(&view.client, &partitions, watermark);
-        let (starts, stable) = join(list(Watermark::LogStart), list(Watermark::LastStable)).await;
+        let stable = list(Watermark::LastStable).await;
         let high = list(Watermark::High).await;
         let source_ends = |key: TopicIdPartition| {
             // A partition that is new since then was empty.
@@ -263,13 +232,6 @@ impl Attempt<'_> {
                     Err(PartitionFault::Topic(TopicFault::Missing)) => Ok(None),
                     Err(fault) => Err(fault.clone().into()),
                     Ok(local) => {
-                        if starts[&key]
-                            .as_ref()
-                            .is_ok_and(|start| *start < local.start)
-                        {
-                            let note = "the source still has records that this cluster's retention has deleted";
-                            self.notes.add(&place, note);
-                        }
                         let source = source_ends(key).map_err(Obstacle::Unavailable);
                         source.and_then(|source| check_partition(local, source))
                     }
@@ -357,6 +319,23 @@ impl Attempt<'_> {
         }
     }
 
+    async fn check_retained(&mut self, snapshot: &Snapshot) {
+        match retained::gaps(self.context, &snapshot.mirrored).await {
+            Ok(names) => (names.iter()).for_each(|name| self.reject(name, &Obstacle::RetainedGap)),
+            Err(error) => self.reject(RETAINED_TOPIC, &Obstacle::Unavailable(error.to_string())),
+        }
+    }
+
+    async fn copy_group_settings(&mut self, snapshot: &Snapshot) {
+        if let Some(groups) = &snapshot.groups
+            && let Err(why) =
+                Box::pin(group_settings::copy(self.context, &snapshot.view, groups)).await
+        {
+            let why = format!("the settings of the groups cannot be copied now: {why}");
+            self.reject("the link", &Obstacle::Unavailable(why));
+        }
+    }
+
     async fn remove_lost_offsets(&mut self, round: CopyRound, snapshot: &Snapshot) {
         let Some(groups) = &snapshot.groups else {
             return;
@@ -381,8 +360,10 @@ impl Attempt<'_> {
         snapshot: &Snapshot,
         verified: &Verified,
     ) -> u32 {
-        let read = snapshot.groups.iter().flat_map(|read| &read.groups);
-        let copies = read.filter_map(|(name, group)| {
+        let Some(read) = &snapshot.groups else {
+            return 0;
+        };
+        let copies = read.groups.iter().filter_map(|(name, group)| {
             Some(groups::limit(name, group.as_ref().ok()?, verified).0)
         });
         let mut pending = Vec::from_iter(copies.filter(|copy| !copy.offsets.is_empty()));
@@ -390,7 +371,7 @@ impl Attempt<'_> {
         let (runtime, mut backoff) = (self.context.runtime(), Backoff::FAILOVER);
         let (deadline, mut outcomes) = (runtime.mono() + STORE_TIMEOUT, BTreeMap::new());
         loop {
-            outcomes.extend(groups::store(self.context, round, pending.clone(), false).await);
+            outcomes.extend(groups::store(self.context, round, pending.clone(), read, false).await);
             pending.retain(|copy| matches!(outcomes[&copy.group], CopyOutcome::Unavailable(_)));
             if pending.is_empty() || runtime.mono() >= deadline {
                 break;

@@ -92,6 +92,11 @@ impl SourceSettings {
         })
     }
 
+    /// Only Highwater has the setting for the retention budget.
+    pub(super) fn is_from_highwater(&self) -> bool {
+        self.values.contains_key(BUDGET)
+    }
+
     /// A value that is missing or invalid is replaced by one that deletes nothing.
     pub(super) fn overrides(&self, rules: LocalRules) -> Overrides {
         let mut overrides = Overrides::default();

@@ -1,10 +1,13 @@
-//! Reads the source's consumer groups and their committed offsets.
+//! Reads the source's groups: the committed offsets of consumer groups, and the start offsets of share groups.
+
+mod share;
+mod share_state;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use highwater_kafka_client::{Client, ClientError, Connection};
+use highwater_kafka_client::{Client, ClientError, Cluster, Connection};
 use highwater_protocol_peer::PEER_FRAME_BYTES_MAX;
 use highwater_runtime::Gauge;
 use highwater_types::{Offset, TopicIdPartition};
@@ -46,6 +49,7 @@ pub(super) struct SourceGroup {
     pub(super) has_other_offsets: bool,
     /// `None` if no broker has told.
     pub(super) has_members: Option<bool>,
+    pub(super) is_share: bool,
 }
 
 /// Why the offsets of a group are not known.
@@ -56,7 +60,9 @@ pub(super) enum GroupFault {
          --groups"
     )]
     Denied,
-    #[error("it is not a consumer group, so it has no offsets that can be copied")]
+    #[error(
+        "it is neither a consumer group nor a share group, so it has no offsets that can be copied"
+    )]
     NotConsumerGroup,
     #[error("a transaction that commits its offsets is open at the source. Stop the application")]
     Unstable,
@@ -83,8 +89,15 @@ struct ReadMemory {
     limit: usize,
 }
 
-/// A group's coordinator, and whether its list shows members.
-type Location = Result<(i32, Option<bool>), GroupFault>;
+/// What a coordinator's list says about a group; the default if it is not listed.
+#[derive(Clone, Copy, Debug, Default)]
+struct Listing {
+    has_members: Option<bool>,
+    is_share: Option<bool>,
+}
+
+/// A group's coordinator.
+type Location = Result<(i32, Listing), GroupFault>;
 
 impl SourceGroups {
     pub(super) async fn read(
@@ -114,18 +127,19 @@ impl SourceGroups {
             let found = join_all(names.iter().map(|name| find(&view.client, name))).await;
             locations.extend(names.iter().map(|name| (*name).clone()).zip(found));
         }
-        let mut coordinators = BTreeMap::<i32, Vec<(String, Option<bool>)>>::new();
+        let mut coordinators = BTreeMap::<i32, Vec<(String, Listing)>>::new();
         for (name, location) in locations {
             match location {
-                Ok((broker, has_members)) => coordinators
+                Ok((broker, listing)) => coordinators
                     .entry(broker)
                     .or_default()
-                    .push((name, has_members)),
+                    .push((name, listing)),
                 Err(fault) => drop(read.groups.insert(name, Err(fault))),
             }
         }
         let reader = OffsetReader {
             client: &view.client,
+            cluster: &view.cluster,
             mirrored,
             is_final: query.is_final,
             memory: &read.memory,
@@ -136,7 +150,7 @@ impl SourceGroups {
         read
     }
 
-    /// The selected groups that the brokers list. Other types than consumer groups appear only if named.
+    /// The selected groups that the brokers list. Those of a type without offsets appear only if named.
     async fn list(
         &mut self,
         view: &RemoteView,
@@ -164,8 +178,9 @@ impl SourceGroups {
             };
             for group in listed {
                 let name = group.group_id.as_str();
-                let is_consumer = CONSUMER_PROTOCOLS.contains(&group.protocol_type.as_str())
-                    && !group.group_type.eq_ignore_ascii_case("share");
+                let is_share = group.group_type.eq_ignore_ascii_case("share");
+                let is_consumer =
+                    is_share || CONSUMER_PROTOCOLS.contains(&group.protocol_type.as_str());
                 let is_valid = (1..=i16::MAX as usize).contains(&name.len());
                 if !is_valid
                     || !(query.selects)(name)
@@ -182,7 +197,11 @@ impl SourceGroups {
                         "two brokers coordinate it".to_owned(),
                     ))
                 } else if is_consumer {
-                    Ok((*broker, has_members(&group.group_state)))
+                    let listing = Listing {
+                        has_members: has_members(&group.group_state),
+                        is_share: Some(is_share),
+                    };
+                    Ok((*broker, listing))
                 } else {
                     Err(GroupFault::NotConsumerGroup)
                 };
@@ -205,12 +224,13 @@ async fn find(client: &Client, name: &str) -> Location {
     let request = FindCoordinatorRequest::default().with_key(wire(name));
     let response = client.any_connection().await?.call(&request, 0..=3).await?;
     GroupFault::check(response.error_code)?;
-    Ok((response.node_id.0, None))
+    Ok((response.node_id.0, Listing::default()))
 }
 
 /// Fetches offsets from coordinators.
 struct OffsetReader<'a> {
     client: &'a Client,
+    cluster: &'a Cluster,
     mirrored: &'a MirroredTopics,
     is_final: bool,
     memory: &'a ReadMemory,
@@ -240,7 +260,7 @@ impl OffsetReader<'_> {
     async fn read_all(
         &self,
         broker: i32,
-        groups: &[(String, Option<bool>)],
+        groups: &[(String, Listing)],
     ) -> Vec<(String, Result<SourceGroup, GroupFault>)> {
         let (connection, mut all) = (self.client.connection(broker).await, Vec::new());
         for groups in groups.chunks(NAMES_PER_REQUEST) {
@@ -258,13 +278,18 @@ impl OffsetReader<'_> {
     async fn read(
         &self,
         connection: &Connection,
-        groups: &[(String, Option<bool>)],
+        groups: &[(String, Listing)],
     ) -> Result<Vec<Result<SourceGroup, GroupFault>>, ClientError> {
         let names = Vec::from_iter(groups.iter().map(|(name, _)| &**name));
         let mut read = self.fetch(connection, &names).await?;
+        self.read_share_groups(connection, groups, &mut read)
+            .await?;
+        if self.is_final {
+            Box::pin(self.pass_acknowledged(connection, &names, &mut read)).await;
+        }
         let unknown = groups
             .iter()
-            .filter(|(_, listed)| self.is_final && listed.is_none());
+            .filter(|(_, listed)| self.is_final && listed.has_members.is_none());
         let request = DescribeGroupsRequest::default()
             .with_groups(unknown.map(|(name, _)| wire(name)).collect());
         let described = if request.groups.is_empty() {
@@ -280,7 +305,8 @@ impl OffsetReader<'_> {
                     && found.error_code == 0
                     && (found.group_state.as_str() != "Dead" || group.offsets.is_empty())
             });
-            group.has_members = listed.or_else(|| has_members(&described?.group_state));
+            group.has_members =
+                (listed.has_members).or_else(|| has_members(&described?.group_state));
         }
         Ok(read)
     }

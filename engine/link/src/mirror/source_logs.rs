@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use highwater_kafka_client::{Client, ClientError, Cluster};
-use highwater_types::{EpochEnd, LeaderEpoch, Offset, TopicIdPartition};
+use highwater_kafka_client::{Client, ClientError, Cluster, Topic};
+use highwater_types::{EpochEnd, LeaderEpoch, Offset, TopicId, TopicIdPartition};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -55,16 +55,33 @@ pub(super) fn source_partitions<'a>(
         let Ok(source) = topic.source(cluster) else {
             continue;
         };
-        let partitions = keys_of(&topic.local).zip(&source.partitions);
-        all.extend(partitions.map(|(key, partition)| SourcePartition {
+        all.extend(partitions_of(source, keys_of(&topic.local)));
+    }
+    all
+}
+
+/// Whether `source`, which need not be mirrored, has ever had a record.
+pub(super) async fn has_records(client: &Client, source: &Topic) -> Result<bool, String> {
+    let keys = (0..).map(|index| TopicIdPartition::new(TopicId::NONE, index));
+    let partitions = Vec::from_iter(partitions_of(source, keys));
+    let mut ends = watermarks(client, &partitions, Watermark::High)
+        .await
+        .into_values();
+    ends.try_fold(false, |found, end| Ok(found || end? > Offset::ZERO))
+}
+
+fn partitions_of(
+    source: &Topic,
+    keys: impl Iterator<Item = TopicIdPartition>,
+) -> impl Iterator<Item = SourcePartition<'_>> {
+    keys.zip(&source.partitions)
+        .map(|(key, partition)| SourcePartition {
             key,
             topic: &source.name,
             index: partition.index,
             leader: partition.leader,
             leader_epoch: partition.leader_epoch,
-        }));
-    }
-    all
+        })
 }
 
 pub(super) async fn watermarks(

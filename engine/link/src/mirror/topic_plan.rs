@@ -21,6 +21,8 @@ pub(super) enum Local {
     Writable(Arc<Topic>),
     /// This link mirrors it.
     Mirrored(Arc<Topic>),
+    /// This link mirrors it, and must copy it again.
+    Outdated(TopicId),
 }
 
 /// A topic of the source that a link selects or mirrors.
@@ -77,6 +79,10 @@ impl Candidate {
         overrides: Option<&Overrides>,
         configs: Vec<(String, Option<String>)>,
     ) -> Vec<MirrorChange> {
+        if let Local::Outdated(id) = self.local {
+            // The next round creates it, which needs the source's settings.
+            return Vec::from_iter(overrides.map(|_| MirrorChange::Delete(id)));
+        }
         let values = overrides.iter().flat_map(|overrides| &overrides.values);
         let values = values.map(|(key, value)| ((*key).to_owned(), value.clone()));
         let (Local::Writable(local) | Local::Mirrored(local)) = &self.local else {
@@ -150,6 +156,14 @@ pub(super) fn problem_of(fault: &TopicFault, is_mirrored: bool) -> Option<LinkPr
         TopicFault::Denied => Some(LinkProblem::lasting(fault.to_string())),
         TopicFault::Recreated => None,
     }
+}
+
+/// What to report about the topic `name`, which only the pattern `*` selects.
+pub(super) fn stores_mqtt(name: &str) -> LinkProblem {
+    LinkProblem::passing(format!(
+        "not mirrored, because it stores MQTT messages here, and devices could no longer publish. Add \
+         {name} to --topics to mirror it, or !{name} to leave it out"
+    ))
 }
 
 /// What to report about the topic `name` that the link `owner` already mirrors.

@@ -4,19 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 use std::sync::Arc;
 
+use highwater_broker::Broker;
 use highwater_broker::access::message_topics;
 use highwater_metadata::links::{LinkError, MirrorChange, MirrorError};
 use highwater_metadata::settings::Configs;
-use highwater_metadata::{CommitError, MetadataState, Topic};
+use highwater_metadata::{CommitError, Topic};
 use highwater_protocol_admin::links::LinkProblem;
+use highwater_runtime::warn;
 use highwater_types::{Link, LinkDirection, TopicId};
 
 use super::mirrored_topics::{MirroredTopics, TopicFault, keys_of, source_topic};
 use super::partitions::local_ends;
 use super::settings::{self, LocalRules};
 use super::source::shown;
-use super::topic_plan::{Candidate, Local, mirrored_by, overrides_for, problem_of};
+use super::topic_plan::{Candidate, Local, mirrored_by, overrides_for, problem_of, stores_mqtt};
 use crate::context::LinkContext;
+use crate::pull::MISSED_TOMBSTONES;
 use crate::remote::{Remote, RemoteError, RemoteView};
 
 /// The topics in one commit, so that thousands do not delay the controller's other work.
@@ -37,7 +40,7 @@ pub(super) async fn synchronize(
     let view = discover(context, remote).await;
     let view = view.map_err(|error| error.to_string())?;
     let mut problems = Problems::new();
-    let candidates = candidates(&context.broker.metadata().state(), &view, &mut problems);
+    let candidates = candidates(&context.broker, &view, &mut problems);
     let selects_nothing = candidates.is_empty() && problems.is_empty();
     let changes = plan(context, &view, candidates, &mut problems).await?;
     let changes = still_valid(remote, &view, changes, &mut problems).await;
@@ -73,7 +76,10 @@ pub(super) fn has_wildcards(link: &Link) -> bool {
 
 /// The metadata of all selected and all mirrored topics. A list of all topics omits the denied ones, so
 /// each known name that it lacks is requested.
-async fn discover(context: &LinkContext, remote: &Remote) -> Result<RemoteView, RemoteError> {
+pub(super) async fn discover(
+    context: &LinkContext,
+    remote: &Remote,
+) -> Result<RemoteView, RemoteError> {
     let link = context.link().ok_or(LinkError::Changed)?;
     let mut names = BTreeSet::from_iter(link.definition.topics.literals().map(str::to_owned));
     let state = context.broker.metadata().state();
@@ -96,15 +102,21 @@ async fn discover(context: &LinkContext, remote: &Remote) -> Result<RemoteView, 
 }
 
 /// The topics of `view` that can be mirrored. The others are added to `problems`.
-fn candidates(state: &MetadataState, view: &RemoteView, problems: &mut Problems) -> Vec<Candidate> {
-    let (link, cluster) = (&view.link, &view.cluster);
-    let mirrored = MirroredTopics::of(state, link.id);
+fn candidates(broker: &Broker, view: &RemoteView, problems: &mut Problems) -> Vec<Candidate> {
+    let (state, link, cluster) = (broker.metadata().state(), &view.link, &view.cluster);
+    let mirrored = MirroredTopics::of(&state, link.id);
+    let is_asked_for =
+        |name| (link.definition).would_mirror(name, message_topics::includes(broker, name));
     let mut candidates = Vec::new();
     for (name, listed) in &cluster.topics {
         let mirror = mirrored.get(name);
         let source = match mirror {
             Some(mirror) => mirror.source(cluster),
             None if listed.internal || !link.definition.selects_topic(name) => continue,
+            None if !is_asked_for(name) => {
+                problems.insert(name.clone(), stores_mqtt(name));
+                continue;
+            }
             None => source_topic(cluster, name),
         };
         let source = match source {
@@ -122,6 +134,14 @@ fn candidates(state: &MetadataState, view: &RemoteView, problems: &mut Problems)
         {
             None => Local::Missing,
             Some((topic, None)) => Local::Writable(topic),
+            // With --keep-records or --keep-settings, it may have records that the source lacks.
+            Some((topic, _))
+                if mirror.is_some_and(|mirror| mirror.lacks_tombstones)
+                    && link.definition.follows_source_retention()
+                    && is_asked_for(name) =>
+            {
+                Local::Outdated(topic.id)
+            }
             Some((topic, Some(owner))) if owner.id == link.id => Local::Mirrored(topic),
             Some((_, Some(owner))) => {
                 problems.insert(name.clone(), mirrored_by(&owner.definition.name, name));
@@ -160,7 +180,7 @@ async fn plan(
         .iter()
         .filter_map(|candidate| match &candidate.local {
             Local::Writable(topic) => Some(keys_of(topic)),
-            Local::Missing | Local::Mirrored(_) => None,
+            Local::Missing | Local::Mirrored(_) | Local::Outdated(_) => None,
         });
     let ends = local_ends(context, writable.flatten().collect()).await;
 
@@ -260,6 +280,15 @@ async fn commit(
                 },
             ) => {
                 context.runtime().mark("link.topic-adopted");
+            }
+            (Ok(()), MirrorChange::Delete(_)) => {
+                context.runtime().mark("link.topic-copied-again");
+                warn!(
+                    context.runtime(),
+                    "link {}: copying {name} again, because {MISSED_TOMBSTONES}", context.name
+                );
+                let why = "it is being copied again";
+                problems.insert(name.clone(), LinkProblem::passing(why));
             }
             (Ok(()), _) => {}
             (Err(error), _) => drop(problems.insert(name.clone(), rejected(&error))),

@@ -179,6 +179,12 @@ fn inflated_bytes_max(pull: &Pull, partition: &PulledPartition) -> usize {
     topic.map_or(0, |topic| topic.settings.inflated_batch_bytes_max as usize)
 }
 
+/// Other topics are spared the mark of a backlog, which costs a checksum for each record.
+fn is_read_by_mqtt(pull: &Pull, partition: &PulledPartition) -> bool {
+    let state = pull.context.broker.metadata().state();
+    state.topic_history(partition.key().topic).is_some()
+}
+
 fn awaits_followers(partition: &PulledPartition) -> bool {
     let offsets = partition.replica.offsets();
     offsets.end.since(offsets.high_watermark) >= UNCOMMITTED_OFFSETS_MAX
@@ -222,6 +228,12 @@ fn append(pull: &Pull, partition: &PulledPartition, step: &mut Step) -> bool {
     }
     for mut batch in step.batches.drain(..) {
         let (broker, base) = (&pull.context.broker, state.cursor.end());
+        if base < state.cursor.backlog_end()
+            && batch.facts().kind == BatchKind::Records
+            && is_read_by_mqtt(pull, partition)
+        {
+            batch.mark_backlog();
+        }
         match append_mirrored(
             broker,
             &partition.replica,

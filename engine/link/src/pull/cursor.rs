@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::epochs;
 use super::last_record::{Comparison, LastRecord};
+use super::tombstones::Contact;
 
 /// One response adds at most this many epochs, so that the history keeps those of the log's end.
 const NEW_EPOCHS_MAX: usize = epochs::ENTRIES_MAX / 4;
@@ -54,6 +55,15 @@ pub(super) struct SourceOffsets {
     pub(super) start: Option<Offset>,
     pub(super) last_stable: Offset,
     pub(super) high_watermark: Offset,
+}
+
+/// What the cursor must know about this cluster when it gets a response.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tracking {
+    /// Whether the cluster level lets it store [`PullProgress::backlog_end`].
+    pub(super) stores_backlog_end: bool,
+    /// `None` unless the topic is compacted, and the level lets it store the time.
+    pub(super) compaction: Option<Contact>,
 }
 
 /// What is to be appended after a Fetch response. Both ranges may be empty.
@@ -119,6 +129,10 @@ pub(super) struct Cursor {
     /// Whether that record was compared with the source's since the last [`Cursor::revalidate`].
     is_compared: bool,
     omitted_since: Option<Duration>,
+    /// [`PullProgress::complete_ms`], before it is rounded down to be stored.
+    complete_ms: Option<i64>,
+    /// Whether the partition has yet to reach the source's end for the first time.
+    is_first_copy: bool,
 }
 
 impl Cursor {
@@ -132,6 +146,9 @@ impl Cursor {
             local_epoch,
             end,
             fetched_end: end.end_offset,
+            complete_ms: stored.as_ref().and_then(|stored| stored.complete_ms),
+            is_first_copy: (stored.as_ref())
+                .is_none_or(|stored| end.end_offset < stored.backlog_end),
             progress: stored,
             is_stored: true,
             covered_end: end.end_offset,
@@ -172,6 +189,11 @@ impl Cursor {
 
     pub(super) fn stopped(&self) -> Option<PullStop> {
         self.progress.as_ref()?.stop
+    }
+
+    /// The offset below which the records are older than the link.
+    pub(super) fn backlog_end(&self) -> Offset {
+        (self.progress.as_ref()).map_or(Offset::ZERO, |progress| progress.backlog_end)
     }
 
     pub(super) fn missed_count(&self) -> u64 {
@@ -369,6 +391,7 @@ impl Cursor {
         &mut self,
         source: SourceOffsets,
         spans: impl Iterator<Item = Result<Span, MirrorError>>,
+        tracking: Tracking,
     ) -> Result<Accepted, MirrorError> {
         let Some(Query::Fetch(from)) = self.pending.take() else {
             unreachable!("no fetch is pending");
@@ -411,14 +434,26 @@ impl Cursor {
         {
             return Err(error.clone());
         }
-        Ok(self.accept(from, spans.map_while(Result::ok)))
+        Ok(self.accept(from, spans.map_while(Result::ok), source, tracking))
     }
 
-    fn accept(&mut self, from: Offset, spans: impl Iterator<Item = Span>) -> Accepted {
+    fn accept(
+        &mut self,
+        from: Offset,
+        spans: impl Iterator<Item = Span>,
+        source: SourceOffsets,
+        tracking: Tracking,
+    ) -> Accepted {
         let (deleted, mut end, mut new_epochs) = (self.fetched_end..from, from, 0);
+        let mut has_gaps = false;
         let leader_epoch = self.leader.and_then(|leader| leader.epoch);
         let mut progress = self.progress.clone().unwrap_or_else(|| PullProgress {
             counted_end: from,
+            backlog_end: if tracking.stores_backlog_end {
+                source.high_watermark
+            } else {
+                Offset::ZERO
+            },
             ..PullProgress::default()
         });
         if !deleted.is_empty() {
@@ -440,8 +475,26 @@ impl Cursor {
                 epochs::push(&mut progress, entry);
                 new_epochs += 1;
             }
+            has_gaps |= span.has_gaps || span.offsets.start > end;
             end = span.offsets.end;
         }
+        if let Some(contact) = tracking.compaction {
+            // Deleted offsets take all earlier records with them.
+            let is_late = from > progress.counted_end
+                && (self.complete_ms).is_some_and(|ms| contact.is_late(ms, self.is_first_copy));
+            plant!("mirror-keeps-deleted-keys" => let is_late = false);
+            if has_gaps && is_late {
+                self.stop(PullStop::MissedTombstones);
+                return Accepted::default();
+            }
+            // During the first copy only an outage counts, because a slow copy would otherwise never end.
+            let is_current = end >= source.last_stable || self.is_first_copy && !is_late;
+            if is_current || self.complete_ms.is_none() {
+                self.complete_ms = Some(contact.now_ms);
+                progress.complete_ms = Some(contact.time_to_store(progress.complete_ms));
+            }
+        }
+        self.is_first_copy &= end < source.last_stable;
         if end > self.fetched_end {
             progress.source_leader_epoch = progress.source_leader_epoch.max(leader_epoch);
         }
@@ -452,6 +505,16 @@ impl Cursor {
         Accepted {
             deleted,
             fetched: from..end,
+        }
+    }
+
+    /// Handles an incremental Fetch response that omits the partition, because nothing has changed.
+    pub(super) fn on_unchanged(&mut self, tracking: Tracking) {
+        if let Some(source) = self.source
+            && tracking.compaction.is_some()
+            && self.is_stored
+        {
+            self.accept(self.fetched_end, std::iter::empty(), source, tracking);
         }
     }
 

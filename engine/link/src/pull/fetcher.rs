@@ -370,7 +370,7 @@ impl Fetcher<'_> {
                 else {
                     continue;
                 };
-                if self.on_partition(&mut partition.state.borrow_mut(), data, memory) {
+                if self.on_partition(&partition, data, memory) {
                     self.session.on_served(partition.key());
                     pull.appender.add(&partition);
                     has_advanced = true;
@@ -395,7 +395,13 @@ impl Fetcher<'_> {
                 (Some(Query::Fetch(_)), Some(error)) => {
                     self.fail(&mut state, problems::rejected(error))
                 }
-                (Some(Query::Fetch(_)), None) if is_incremental => state.on_contact(now),
+                (Some(Query::Fetch(_)), None) if is_incremental => {
+                    state.cursor.on_unchanged(pull.tracking(partition));
+                    state.on_contact(now);
+                    if state.cursor.unstored().is_some() {
+                        pull.progress_changed.notify_all();
+                    }
+                }
                 _ => {}
             }
         }
@@ -405,10 +411,14 @@ impl Fetcher<'_> {
     /// Returns whether anything was queued.
     fn on_partition(
         &self,
-        state: &mut State,
+        partition: &PulledPartition,
         data: PartitionData,
         memory: &Rc<ResponseMemory>,
     ) -> bool {
+        let (state, tracking) = (
+            &mut *partition.state.borrow_mut(),
+            self.pull.tracking(partition),
+        );
         let (runtime, records) = (
             self.pull.runtime(),
             data.records.clone().unwrap_or_default(),
@@ -431,7 +441,7 @@ impl Fetcher<'_> {
             }
         };
         let (position, missed_count) = (state.cursor.fetched_end(), state.cursor.missed_count());
-        let accepted = state.cursor.on_fetched(source, spans(&records));
+        let accepted = state.cursor.on_fetched(source, spans(&records), tracking);
         state.on_contact(runtime.mono());
         let Accepted { deleted, fetched } = accepted.unwrap_or_else(|error| {
             runtime.mark("link.pull-bad-batch");

@@ -35,6 +35,8 @@ impl DelayedDeletions {
                 (self.due, self.waiting) = (offset, None);
             }
         }
+        let next = self.waiting.map(|(offset, _)| offset);
+        debug_assert!(next.is_none_or(|next| self.due < next && next <= start));
         self.due
     }
 }

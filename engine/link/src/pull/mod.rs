@@ -24,6 +24,7 @@ mod partition;
 mod problems;
 mod router;
 mod suspects;
+mod tombstones;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -33,12 +34,15 @@ use std::sync::Arc;
 use futures_util::future::join5;
 use highwater_runtime::task::{LocalBoxFuture, Notify, select_biased};
 use highwater_runtime::{Backoff, Runtime, interval};
-use highwater_types::{LinkProgress, TopicIdPartition};
+use highwater_types::{ClusterLevel, LinkProgress, TopicIdPartition};
 
 use self::appender::Appender;
+use self::cursor::Tracking;
 pub(crate) use self::epochs::copied_epoch;
 use self::partition::PulledPartition;
+pub(crate) use self::problems::MISSED_TOMBSTONES;
 use self::router::Source;
+use self::tombstones::Contact;
 use crate::context::LinkContext;
 use crate::status::note_throttling;
 
@@ -86,6 +90,25 @@ impl Pull {
 
     fn all_partitions(&self) -> Vec<Rc<PulledPartition>> {
         self.partitions.borrow().values().cloned().collect()
+    }
+
+    fn tracking(&self, partition: &PulledPartition) -> Tracking {
+        let broker = &self.context.broker;
+        if broker.level() < ClusterLevel::WHOLE_COPIES {
+            return Tracking::default();
+        }
+        let catalog = broker.catalog();
+        let settings = catalog
+            .with_id(partition.key().topic)
+            .map(|topic| &topic.settings);
+        let compacted = settings.filter(|settings| settings.cleanup_policy.compact);
+        Tracking {
+            stores_backlog_end: true,
+            compaction: compacted.map(|settings| Contact {
+                now_ms: self.runtime().wall_ms(),
+                retention_ms: settings.delete_retention_ms,
+            }),
+        }
     }
 
     /// Tracks which partitions this broker leads, and reports their status.

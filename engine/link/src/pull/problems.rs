@@ -6,6 +6,10 @@ use highwater_protocol_kafka::batch::mirror::MirrorError;
 use highwater_types::{Offset, PullStop};
 use kafka_protocol::ResponseError;
 
+/// The cause of [`PullStop::MissedTombstones`].
+pub(crate) const MISSED_TOMBSTONES: &str = "the link was behind for longer than delete.retention.ms, so \
+    this copy may have keys that the source has deleted";
+
 pub(super) fn stopped(why: PullStop) -> LinkProblem {
     let cause = match why {
         PullStop::Truncated { offset } => format!(
@@ -16,6 +20,7 @@ pub(super) fn stopped(why: PullStop) -> LinkProblem {
         PullStop::HasOwnRecords => {
             "the partition has records that are not from the source".to_owned()
         }
+        PullStop::MissedTombstones => MISSED_TOMBSTONES.to_owned(),
     };
     LinkProblem::lasting(format!(
         "stopped, because {cause}. Delete the topic here to copy it again, or keep it with \

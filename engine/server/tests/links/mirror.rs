@@ -22,7 +22,7 @@ use crate::support::share_admin::call;
 use crate::support::{KafkaClient, batch_of, consumer, name};
 
 impl World {
-    async fn rejection(&self) -> String {
+    pub(super) async fn rejection(&self) -> String {
         match self.promote().await {
             Promotion::Rejected { reasons } => reasons.join("\n"),
             other => panic!("{other:?}"),
@@ -30,7 +30,7 @@ impl World {
     }
 
     /// The topics with a problem, and whether that needs an operator.
-    async fn problems(&self) -> Vec<(String, bool)> {
+    pub(super) async fn problems(&self) -> Vec<(String, bool)> {
         let brokers = self.status().await.brokers;
         let problems = brokers.into_iter().flat_map(|broker| broker.topic_problems);
         (problems.map(|(topic, problem)| (topic, problem.needs_operator))).collect()
@@ -58,7 +58,7 @@ impl World {
     }
 }
 
-async fn produce(client: &mut KafkaClient, topic: &str, values: &[&str]) {
+pub(super) async fn produce(client: &mut KafkaClient, topic: &str, values: &[&str]) {
     client.auto_create(topic).await;
     assert_eq!(client.produce(topic, &batch_of(values)).await.error_code, 0);
 }
@@ -75,13 +75,13 @@ async fn grow(client: &mut KafkaClient, topic: &str, count: i32) -> i16 {
         .error_code
 }
 
-async fn delete(client: &mut KafkaClient, topic: &str) {
+pub(super) async fn delete(client: &mut KafkaClient, topic: &str) {
     let request = DeleteTopicsRequest::default().with_topic_names(vec![name(topic)]);
     let response = call(client, 5, request.with_timeout_ms(5_000)).await;
     assert_eq!(response.responses[0].error_code, 0);
 }
 
-async fn mqtt_client(runtime: &TestRuntime, address: &str) -> MqttClient {
+pub(super) async fn mqtt_client(runtime: &TestRuntime, address: &str) -> MqttClient {
     let connect = b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01c";
     let connect = Packet::decode(connect, Version::V311, Sender::Client).expect("it is valid");
     let mut client = MqttClient::open(runtime, address).await;
@@ -192,7 +192,7 @@ fn a_promotion_waits_for_an_idle_source_and_copies_the_final_offsets() {
         else {
             panic!("the source is idle");
         };
-        assert!(notes[0].starts_with("unselected: "), "{notes:?}");
+        assert_eq!(notes, [""; 0]);
         let leader = world.topic("t").partitions[0].leader.expect("it has one");
         let mut here = world.cluster.kafka_client(leader.0 as u8).await;
         assert_eq!(here.produce("t", &batch_of(&["e"])).await.base_offset, 4);
@@ -252,8 +252,12 @@ fn the_unused_mqtt_topic_of_a_new_cluster_becomes_a_mirror() {
         subscriber.subscribe(&["a/#"], 1).await;
         let unused = world.topic("mqtt.messages").id;
 
-        world.add_link("*").await;
-        assert_eq!(subscriber.next().await, "a/b");
+        world.add_link("mqtt.*").await;
+        assert_eq!(
+            subscriber.rest().await,
+            [""; 0],
+            "an old record is not live"
+        );
         subscriber.subscribe(&["+/b"], 1).await;
         assert_eq!(subscriber.next().await, "a/b", "it is retained");
         let (topic, broker) = (
@@ -283,16 +287,16 @@ fn a_pattern_that_selects_no_group_is_named_before_the_promotion() {
                 .await
                 .unwrap();
             world.settle().await;
-            let rejection = world.rejection().await;
+            let left_out = world.left_out().await;
             assert!(
-                rejection.contains(pattern) && rejection.contains("billing1"),
-                "{rejection}"
+                left_out[0].starts_with("group offsets: billing1 "),
+                "{left_out:?}"
             );
         }
-        // Leaving a group out is no mistake.
-        world.put_link("t", "billing*").await.unwrap();
+        // Excluding a group is no mistake.
+        world.put_link("t", "billing*,!other").await.unwrap();
         world.settle().await;
-        assert!(matches!(world.promote().await, Promotion::Done { .. }));
+        assert_eq!(world.left_out().await, [""; 0]);
     });
 }
 

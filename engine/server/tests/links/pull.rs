@@ -336,7 +336,7 @@ fn mqtt_clients_read_a_mirrored_topic_and_publish_after_its_promotion() {
         };
         publisher.send(Packet::Publish(retained)).await;
         assert_eq!(publisher.next().await, "PUBACK 1 00");
-        world.add_link("*").await;
+        world.add_link(MESSAGES).await;
 
         let mut client = mqtt_client(&runtime, "10.0.0.1:1883", Version::V5).await;
         client.subscribe(&["a/#"], 1).await;
@@ -364,7 +364,7 @@ fn the_newest_retained_message_wins_whichever_mirrored_partition_is_copied_last(
     runtime.block_on(async {
         let mut world = World::start(&runtime, 1, &[MQTT]).await;
         world.there.auto_create(MESSAGES).await;
-        world.add_link("*").await;
+        world.add_link(MESSAGES).await;
         let now_ms = runtime.wall_ms();
         let records = [
             (1, "set", "new", 0),

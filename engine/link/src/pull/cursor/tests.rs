@@ -37,6 +37,7 @@ fn fetch(cursor: &mut Cursor, log: Range<u64>, batches: &[(u32, Range<u64>)]) ->
     let spans = batches.iter().map(|(epoch, offsets)| {
         let offsets = Offset(offsets.start)..Offset(offsets.end);
         Ok(Span {
+            has_gaps: false,
             offsets,
             leader_epoch: Some(LeaderEpoch(*epoch)),
             wire_len: 0,
@@ -49,7 +50,7 @@ fn fetch(cursor: &mut Cursor, log: Range<u64>, batches: &[(u32, Range<u64>)]) ->
         high_watermark: end,
     };
     cursor
-        .on_fetched(source, spans)
+        .on_fetched(source, spans, Tracking::default())
         .expect("the batches are valid")
 }
 
