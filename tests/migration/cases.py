@@ -16,6 +16,7 @@ KAFKA_LOGS = HERE.parent / "data/kafka-logs"
 LEVELS = ("read_uncommitted", "read_committed")
 COMMIT_KEY = "AAAAAQ=="
 ODD_GROUP = 'a "quoted", group'
+SHARE_GROUP = 'the "odd", workers'
 
 
 class Expected:
@@ -127,6 +128,9 @@ def produce_workload(driver, broker):
     hidden |= produce("open", records("orders", 4, 2), end="open", offsets=[["billing", "orders-1", 5]])
     produce("plain", records("orders", 4, 2))
     broker.command("group", "reset", ODD_GROUP, "--topic", "deleted", "--to", "40")
+
+    broker.command("group", "alter", SHARE_GROUP, "-c", "share.auto.offset.reset=earliest", "-c", "share.isolation.level=read_committed")
+    broker.command("consume", "stamped", "--share", SHARE_GROUP, "-n", "30")
 
     def read(partitions):
         return driver("read", bootstrap=broker.address, partitions=partitions)

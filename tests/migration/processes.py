@@ -12,6 +12,8 @@ from .driver import call
 
 HERE = Path(__file__).resolve().parent
 TOOLS = {"kafka-topics": "org.apache.kafka.tools.TopicCommand",
+         "kafka-configs": "org.apache.kafka.tools.ConfigCommand",
+         "kafka-share-groups": "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
          "kafka-get-offsets": "org.apache.kafka.tools.GetOffsetShell",
          "kafka-consumer-groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"}
 # The recorded cases have old timestamps, and must stay as they are.

@@ -14,8 +14,8 @@ from harness import apache_kafka
 from harness.checks import equal, eventually, same
 from harness.process import WAIT_S, apt_install, run
 
-from .cases import LEVELS, produce_workload, recorded_case, unpack
-from .processes import HERE, UNCHANGING, Driver, Highwater
+from .cases import LEVELS, SHARE_GROUP, produce_workload, recorded_case, unpack
+from .processes import HERE, TOOLS, UNCHANGING, Driver, Highwater
 
 WORKLOAD_SETTINGS = {"log.cleaner.backoff.ms": 100, "offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2}
 # What DumpLogSegments prints for a wrong index, an invalid batch or trailing bytes.
@@ -89,9 +89,18 @@ def restore(driver, kafka, exports):
         assert "Exception" not in step(exported, "finish", *bootstrap), "finish printed a stack trace"
         expected.check_offsets(driver, kafka.bootstrap, field_count=3)
     check_repeated_finish(driver, step, exports, bootstrap)
+    check_share_group(driver, kafka.bootstrap)
     described = driver.tool("org.apache.kafka.tools.TopicCommand", "--describe", "--topic", "codecs|table", *bootstrap)
     for setting in ("retention.ms=2592000000", "cleanup.policy=compact", "compression.type=zstd"):
         assert setting in described, f"no topic in Kafka has {setting}:\n{described}"
+
+
+def check_share_group(driver, address):
+    """The share group of the workload has its start offset and its settings."""
+    offsets = driver.tool(TOOLS["kafka-share-groups"], "--describe", "--offsets", "--group", SHARE_GROUP, "--bootstrap-server", address)
+    assert re.search(r"stamped +0 +30\b", offsets), offsets
+    settings = driver.tool(TOOLS["kafka-configs"], "--describe", "--group", SHARE_GROUP, "--bootstrap-server", address)
+    assert "share.isolation.level=read_committed" in settings, settings
 
 
 def check_repeated_finish(driver, step, exports, bootstrap):
@@ -170,6 +179,7 @@ def check_import_of_peer(launcher, driver, kafka, exports):
     with Highwater(launcher, data, UNCHANGING) as broker:
         same(views(broker.address), before, "the imported records and group offsets")
         assert "zstd" in broker.command("topic", "describe", "table"), "a topic setting is missing"
+        check_share_group(driver, broker.address)
 
 
 def check_mirror_maker(launcher, driver, kafka, workload):
@@ -203,7 +213,7 @@ def round_trip(launcher, node_count, names, also_imported=(), forks=False):
     if not shutil.which("zstd"):
         apt_install("zstd")
     driver = Driver(launcher, forks)
-    settings = apache_kafka.SMALL_INTERNAL_TOPICS | UNCHANGING | {"broker.heartbeat.interval.ms": 200}
+    settings = apache_kafka.SMALL_INTERNAL_TOPICS | UNCHANGING | {"broker.heartbeat.interval.ms": 200, "share.coordinator.state.topic.num.partitions": 1}
     kafka = launcher.add(apache_kafka.Node(launcher.directory / "kafka", settings))
     kafka.format(run=driver.tool)
     kafka.spawn()

@@ -13,6 +13,9 @@ use serde_json::{Value, json};
 use crate::harness::txn_producer::TxnProducer;
 use crate::harness::{Broker, eventually, failure_of, run_with_input, stdout_of, succeeded, text};
 
+/// Kafka never issues a producer id with this bit.
+const EXPORTED_ID_BIT: i64 = 1 << 46;
+
 /// A directory for brokers and their export.
 struct Fixture {
     dir: tempfile::TempDir,
@@ -186,6 +189,12 @@ fn an_export_has_the_records_and_aborted_transactions_of_its_source() {
     for kind in ["partition", "record"] {
         let mut expected = fixture.dump("data", kind);
         expected.retain(|line| line["topic"] == "c" || line["topic"] == "t");
+        let aborted = expected
+            .iter_mut()
+            .filter_map(|line| line.get_mut("aborted")?.as_array_mut());
+        for transaction in aborted.flatten() {
+            transaction[0] = (transaction[0].as_i64().unwrap() | EXPORTED_ID_BIT).into();
+        }
         assert_eq!(fixture.dump("out", kind), expected);
     }
     assert_eq!(fixture.exported("partition", "log_start"), [0, 1, 0]);
@@ -229,7 +238,7 @@ fn an_open_transaction_is_aborted() {
     broker.kill();
 
     fixture.export(&[]);
-    let aborted = json!([[producer.producer_id, 0, 1]]);
+    let aborted = json!([[producer.producer_id | EXPORTED_ID_BIT, 0, 1]]);
     assert_eq!(fixture.exported("partition", "aborted"), [aborted]);
     assert_eq!(fixture.exported("partition", "last_stable"), [2]);
 }
@@ -289,6 +298,32 @@ fn settings_and_offsets_of_the_selected_topics_are_written_for_kafkas_tools() {
     );
     assert_eq!(fixture.read("out/group-offsets.csv"), "\"g\",t,1,2\n");
     assert_eq!(fixture.read("out/groups.txt"), "g\n");
+}
+
+#[test]
+fn state_that_is_not_exported_is_listed_and_needs_force() {
+    let fixture = Fixture::with_records();
+    let broker = fixture.start(&[]);
+    command(&broker, "quota set client:meter --produce 1MB");
+    broker.stop();
+    let message = fixture.failure(1, &[]);
+    assert!(
+        message.contains("quotas: ") && message.contains("meter"),
+        "{message}"
+    );
+    fixture.export(&["--force"]);
+}
+
+#[test]
+fn exported_producer_ids_are_beyond_those_that_kafka_issues() {
+    let fixture = Fixture::new();
+    let broker = fixture.start(&[]);
+    command(&broker, "topic create t");
+    produce(&broker, "t", "a");
+    broker.stop();
+    fixture.export(&[]);
+    let ids = fixture.exported("batch", "producer_id");
+    assert!(ids[0].as_i64().unwrap() >= EXPORTED_ID_BIT, "{ids:?}");
 }
 
 #[test]

@@ -182,7 +182,7 @@ fn members_continue_after_leaders_and_the_coordinator_move() {
 }
 
 #[test]
-fn a_member_continues_after_a_crash_and_export_warns_about_its_group() {
+fn a_member_continues_after_a_crash_and_its_group_is_exported() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let broker = Broker::start(dir.path(), &[]);
     produce(&broker, 0, "a\n");
@@ -199,8 +199,11 @@ fn a_member_continues_after_a_crash_and_export_warns_about_its_group() {
     let [data, out] = ["data", "out"].map(|it| text(&dir.path().join(it)));
     let (code, message) = failure_of(&["export", "--data-dir", &data, "--kafka-log-dir", &out]);
     assert_eq!(code, Some(0), "{message}");
+    let starts = std::fs::read_to_string(format!("{out}/share-offsets.csv")).expect("it exists");
     assert!(
-        message.contains(r#"share group "g" is not exported"#),
-        "{message}"
+        starts
+            .lines()
+            .any(|it| it.starts_with("\"g\",") && it.ends_with(",0,2")),
+        "{starts}"
     );
 }

@@ -33,6 +33,7 @@ pub mod prepared;
 mod reader;
 mod record;
 mod segment_reader;
+pub mod share_state;
 mod summary;
 mod window;
 pub mod write;

@@ -25,6 +25,8 @@ const SCRAM_CREDENTIAL: u32 = 11;
 const CLIENT_QUOTA: u32 = 14;
 const PRODUCER_IDS: u32 = 15;
 const ACL: u32 = 18;
+const REMOVE_ACL: u32 = 19;
+const REMOVE_SCRAM_CREDENTIAL: u32 = 22;
 const BEGIN_TRANSACTION: u32 = 23;
 const END_TRANSACTION: u32 = 24;
 const ABORT_TRANSACTION: u32 = 25;
@@ -50,7 +52,15 @@ pub struct ClusterMetadata {
     pub cluster_configs: BTreeMap<String, String>,
     /// No producer id from this one on was allocated.
     pub next_producer_id: i64,
-    /// The kinds of state that the cluster has or had and that are not decoded, such as `ACLs`.
+    /// The settings of each group, by its id.
+    pub group_configs: BTreeMap<String, BTreeMap<String, String>>,
+    /// The SCRAM users, each with the code of one of its mechanisms.
+    pub users: BTreeSet<(String, i8)>,
+    /// The principal of each ACL, by the id of the ACL.
+    pub acls: BTreeMap<[u8; 16], String>,
+    /// Each entity as text, with the key of one of its quotas.
+    pub quotas: BTreeSet<(String, String)>,
+    /// The other kinds of state that the cluster has or had, such as `delegation tokens`.
     pub skipped: BTreeSet<&'static str>,
     /// The state before the open transaction, if there is one.
     before_transaction: Option<Box<Self>>,
@@ -112,9 +122,23 @@ impl ClusterMetadata {
             END_TRANSACTION => self.before_transaction = None,
             ABORT_TRANSACTION => self.abort_transaction(),
             DELEGATION_TOKEN => _ = self.skipped.insert("delegation tokens"),
-            SCRAM_CREDENTIAL => _ = self.skipped.insert("SCRAM users"),
-            CLIENT_QUOTA => _ = self.skipped.insert("quotas"),
-            ACL => _ = self.skipped.insert("ACLs"),
+            SCRAM_CREDENTIAL => {
+                _ = self
+                    .users
+                    .insert((fields.string()?.to_owned(), fields.i8()?))
+            }
+            REMOVE_SCRAM_CREDENTIAL => {
+                self.users
+                    .remove(&(fields.string()?.to_owned(), fields.i8()?));
+            }
+            CLIENT_QUOTA => self.change_quota(fields)?,
+            ACL => {
+                let (id, _type, _name) =
+                    (fields.topic_id()?, fields.i8()?, fields.nullable_string()?);
+                let (_pattern, principal) = (fields.i8()?, fields.string()?);
+                self.acls.insert(id.0, principal.to_owned());
+            }
+            REMOVE_ACL => _ = self.acls.remove(&fields.topic_id()?.0),
             _ => {}
         }
         Ok(())
@@ -156,16 +180,37 @@ impl ClusterMetadata {
         Ok(())
     }
 
+    fn change_quota(&mut self, fields: &mut Fields<'_>) -> Result<(), Malformed> {
+        let mut parts = BTreeSet::new();
+        for _ in 0..fields.count()? {
+            let (kind, name, _tags) = (
+                fields.string()?,
+                fields.nullable_string()?,
+                fields.tagged()?,
+            );
+            parts.insert(format!("{kind} {}", name.unwrap_or("default")));
+        }
+        let quota = (
+            Vec::from_iter(parts).join(" with "),
+            fields.string()?.to_owned(),
+        );
+        match (fields.i64()?, fields.i8()?) {
+            (_value, 0) => self.quotas.insert(quota),
+            _ => self.quotas.remove(&quota),
+        };
+        Ok(())
+    }
+
     fn configure(&mut self, fields: &mut Fields<'_>) -> Result<(), Malformed> {
         let (resource, name) = (fields.i8()?, fields.string()?);
         let (key, value) = (fields.string()?, fields.nullable_string()?);
         let configs = match (resource, name) {
             (RESOURCE_TOPIC, _) => self.topic_configs.entry(name.to_owned()).or_default(),
             (RESOURCE_BROKER, "") => &mut self.cluster_configs,
+            (RESOURCE_GROUP, _) => self.group_configs.entry(name.to_owned()).or_default(),
             _ => {
                 self.skipped.insert(match resource {
                     RESOURCE_BROKER => "dynamic settings of single brokers",
-                    RESOURCE_GROUP => "group settings",
                     _ => "client metrics subscriptions",
                 });
                 return Ok(());
@@ -230,7 +275,11 @@ mod tests {
 
     #[test]
     fn only_a_transaction_that_ended_takes_effect() {
-        for (last, topic_count) in [(END_TRANSACTION, 1), (ABORT_TRANSACTION, 0), (ACL, 0)] {
+        for (last, topic_count) in [
+            (END_TRANSACTION, 1),
+            (ABORT_TRANSACTION, 0),
+            (DELEGATION_TOKEN, 0),
+        ] {
             let (begin, last) = ([record(BEGIN_TRANSACTION, &[])], [record(last, &[])]);
             let mut metadata = replayed(&[&begin[..], &created(), &last].concat());
             metadata.abort_transaction();

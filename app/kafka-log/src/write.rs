@@ -31,7 +31,20 @@ pub mod restore_file {
     /// The input of `kafka-consumer-groups.sh --reset-offsets --from-file`.
     pub const GROUP_OFFSETS: &str = "group-offsets.csv";
 
-    pub(crate) const ALL: [&str; 5] = [SCRIPT, TOPICS, OWN_SETTINGS, GROUPS, GROUP_OFFSETS];
+    /// Like [`GROUP_OFFSETS`], with the start offsets of share groups.
+    pub const SHARE_OFFSETS: &str = "share-offsets.csv";
+    /// One `KEY=VALUE GROUP` per line.
+    pub const GROUP_SETTINGS: &str = "group-settings.txt";
+
+    pub(crate) const ALL: [&str; 7] = [
+        SCRIPT,
+        TOPICS,
+        OWN_SETTINGS,
+        GROUPS,
+        GROUP_OFFSETS,
+        SHARE_OFFSETS,
+        GROUP_SETTINGS,
+    ];
 }
 
 /// Why a partition directory could not be written. The directory is incomplete: remove it.

@@ -39,8 +39,7 @@ impl StoredBackups {
         config: &ObjectsConfig,
         cluster_id: Option<&str>,
     ) -> Result<Self, E> {
-        // A runtime needs a disk, although no file is read.
-        let runtime = runtime_on(RealDisk::open_read_only(Path::new("/")))?;
+        let runtime = runtime_without_disk()?;
         let opened = on_core(open_backups(
             &runtime,
             config,
@@ -113,6 +112,11 @@ pub fn restore(
     drop(runtime);
     staging.commit()?;
     Ok(restored)
+}
+
+/// A runtime for an object store. It needs a disk, although no file is read.
+pub(crate) fn runtime_without_disk() -> Result<RealRuntime, ToolError> {
+    runtime_on(RealDisk::open_read_only(Path::new("/")))
 }
 
 fn runtime_on(disk: Result<RealDisk, OpenError>) -> Result<RealRuntime, ToolError> {

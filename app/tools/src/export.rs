@@ -2,8 +2,10 @@
 
 mod coordinators;
 mod log_files;
+mod omissions;
 mod restore_files;
 mod source;
+mod tiers;
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -14,8 +16,9 @@ use bytes::BytesMut;
 use highwater_kafka_log::write::{
     self, PartitionOptions, PartitionWriter, WriteError, WrittenLog, restore_file,
 };
-use highwater_metadata::Topic;
+use highwater_metadata::{StaticSettings, Topic};
 use highwater_protocol_kafka::batch::{self, Codec, Compressor};
+use highwater_record::StoredBatch;
 use highwater_types::{Offset, ProducerId, TopicIdPartition, TopicPartition};
 
 use crate::staging::{Layout, Staging};
@@ -23,6 +26,7 @@ use crate::{Observer, ToolError, ToolErrorKind};
 use coordinators::{Decisions, GroupOffsets};
 use log_files::LogFiles;
 use source::Source;
+use tiers::{Tier, Tiers};
 
 /// Kafka does not start on a directory with a subdirectory that is not a partition.
 const LAYOUT: Layout = Layout {
@@ -46,6 +50,10 @@ pub struct ExportOptions<'a> {
     pub keeps_epochs: bool,
     /// Export a partition even if the directory of an in-sync replica is not given.
     pub allows_missing_replicas: bool,
+    /// The settings of the brokers that are not in their data directories.
+    pub settings: &'a StaticSettings,
+    /// Export although the cluster has state that is not exported.
+    pub is_forced: bool,
 }
 
 /// The contents of an export.
@@ -61,57 +69,37 @@ pub struct Exported {
 /// # Errors
 /// [`ToolError`]. Nothing was exported.
 pub fn export(args: &ExportOptions<'_>, observer: Rc<dyn Observer>) -> Result<Exported, ToolError> {
-    let source = Source::open(args.data_dirs, args.allows_missing_replicas, observer)?;
+    let source = Source::open(args, observer)?;
     let topics = source.select(args.topics)?;
     let mut logs = Vec::new();
     for topic in &topics {
         logs.push(source.logs_of(topic)?);
     }
-    let staging = Staging::create(&LAYOUT, args.kafka_log_dir, args.data_dirs)?;
     let decisions = Decisions::read(&source)?;
     let offsets = GroupOffsets::read(&source, &topics, &decisions)?;
+    let (observer, tiers) = (source.observer(), Tiers::open(&source, &topics, &logs));
+    let omissions = omissions::find(&source, &topics, &offsets, &tiers)?;
+    crate::omissions::accept(&omissions, args.is_forced, observer)?;
 
-    let observer = source.observer();
-    for group in offsets.share_groups() {
-        observer.note(&format!(
-            "warning: the state of share group {group:?} is not exported. Set its start offsets \
-             before its consumers start: see docs/users/migration.md."
-        ));
-    }
-    observer.begin(logs.iter().flatten().map(LogFiles::file_len).sum());
+    let staging = Staging::create(&LAYOUT, args.kafka_log_dir, args.data_dirs)?;
+    observer.begin(tiers.stored_len() + logs.iter().flatten().map(LogFiles::file_len).sum::<u64>());
     let mut copier = Copier::new(observer);
     let mut written = Vec::new();
     for (topic, logs) in topics.iter().zip(&logs) {
         copier.codec = topic_codec(&source, topic);
-        if source.state().links().mirror(topic.id).is_some() {
-            observer.note(&format!(
-                "warning: a link mirrors {}, so its source may have newer records and offsets",
-                topic.name
-            ));
-        }
         for (partition, log) in (0..).zip(logs) {
+            let key = TopicIdPartition::new(topic.id, partition);
+            let tier = tiers.get(key);
             let options = PartitionOptions {
                 topic_id: topic.id,
-                log_start: log.start(),
+                log_start: tier.map_or(log.start(), Tier::start),
                 keeps_epochs: args.keeps_epochs,
                 now_ms: now_ms(),
             };
-            let key = TopicIdPartition::new(topic.id, partition);
-            if let Some(tier) = source.state().tier(key)
-                && !tier.log.is_empty()
-                && tier.log.start < log.start()
-            {
-                observer.note(&format!(
-                    "warning: {} is tiered, and only its local records are exported. Those from \
-                     offset {} to {} are only in the object store: copy them with MirrorMaker 2",
-                    log.name(),
-                    tier.log.start,
-                    log.start()
-                ));
-            }
-            let committing = decisions.committing(key);
+            let committing =
+                Vec::from_iter(decisions.committing(key).iter().copied().map(exported_id));
             let dir = staging.path().join(format!("{}-{partition}", topic.name));
-            let log = copier.copy(log, &dir, options, committing)?;
+            let log = copier.copy((tier, log), &dir, options, &committing)?;
             let topic = Arc::clone(&topic.name);
             written.push((TopicPartition { topic, partition }, log));
         }
@@ -126,6 +114,12 @@ pub fn export(args: &ExportOptions<'_>, observer: Rc<dyn Observer>) -> Result<Ex
         logs: written,
         group_count,
     })
+}
+
+/// The id that a producer has in Kafka. Both clusters allocate ids from 0, and a replica in Kafka that had
+/// seen an old producer would drop the first batches of a new one with its id.
+fn exported_id(id: ProducerId) -> ProducerId {
+    ProducerId(id.0 | ProducerId::PLAUSIBLE_SERIALS_END.0)
 }
 
 /// The codec of the topic's `compression.type`; `None` for that of each producer.
@@ -162,11 +156,11 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Writes `log` to the new directory `dir`. The segments roll where those of `log` do, so that
+    /// Writes `tier` and `log` to the new directory `dir`. The segments roll where those of `log` do, so that
     /// retention in Kafka deletes records in the same steps.
     fn copy(
         &mut self,
-        log: &LogFiles,
+        (tier, log): (Option<&Tier>, &LogFiles),
         dir: &Path,
         options: PartitionOptions,
         committing: &[ProducerId],
@@ -175,12 +169,17 @@ impl<'a> Copier<'a> {
         let mut writer = PartitionWriter::create(dir, options)?;
         let (mut plain, mut compressed) = (BytesMut::new(), BytesMut::new());
         let (mut reported, mut unreported) = (self.done_len, 0);
-        let scanned = log.scan(&mut |stored, starts_segment| {
+        let done_len = self.done_len + log.file_len() + tier.map_or(0, Tier::stored_len);
+        let mut visit = |stored: &StoredBatch<'_>, starts_segment| {
             if starts_segment {
                 writer.roll();
             }
             plain.clear();
-            let encoded = batch::encode(stored, Offset::ZERO, usize::MAX, &mut plain);
+            let mut renumbered = stored.clone();
+            if let Some(producer) = &mut renumbered.head.facts.producer {
+                producer.id = exported_id(producer.id);
+            }
+            let encoded = batch::encode(&renumbered, Offset::ZERO, usize::MAX, &mut plain);
             encoded.expect("the scan has verified the batch");
             let sent_with = Codec::from_wire(stored.head.facts.attributes & 0b111);
             match self.codec.or(sent_with) {
@@ -196,14 +195,18 @@ impl<'a> Copier<'a> {
             unreported += stored.bytes.len() as u64;
             if unreported >= 1 << 20 {
                 reported += std::mem::take(&mut unreported);
-                self.observer.progress(log.name(), reported);
+                self.observer.progress(log.name(), reported.min(done_len));
             }
             Ok(())
-        })?;
+        };
+        if let Some(tier) = tier {
+            tier.scan(self.observer, &mut visit)?;
+        }
+        let scanned = log.scan(&mut visit)?;
         if let Some(note) = scanned.note(log) {
             self.observer.note(&note);
         }
-        self.done_len += log.file_len();
+        self.done_len = done_len;
         self.observer.progress(log.name(), self.done_len);
         Ok(writer.finish(committing)?)
     }

@@ -1,7 +1,7 @@
 //! Turns the data directories of stopped Kafka brokers into one of Highwater.
 //!
 //! ```text
-//! source --> __cluster_metadata --> topics --> __transaction_state, __consumer_offsets --> commit
+//! source --> __cluster_metadata --> topics --> transactions, group offsets, share groups --> commit
 //! ```
 //! The design is in ADR 28.
 
@@ -10,6 +10,7 @@ mod exported;
 mod internal_topic;
 pub(crate) mod loader;
 mod metadata;
+mod omissions;
 mod partition;
 mod replicas;
 mod report;
@@ -22,7 +23,7 @@ use std::rc::Rc;
 
 use highwater_metadata::settings::Configs;
 use highwater_metadata::state::ConfigChange;
-use highwater_metadata::{MetadataRecord, MetadataState, Topic};
+use highwater_metadata::{MetadataRecord, MetadataState, StaticSettings, Topic};
 use highwater_real_runtime::disk::META_FILE;
 use highwater_recovery::BulkLoadError;
 use highwater_types::{BrokerId, ClusterLevel, ProducerId};
@@ -65,6 +66,8 @@ pub struct ImportOptions<'a> {
     pub node_id: BrokerId,
     /// Import the readable records of corrupt partitions, and accept missing partitions.
     pub salvage: bool,
+    /// Import although Kafka has state that is not imported.
+    pub is_forced: bool,
 }
 
 /// The contents of the new data directory.
@@ -91,7 +94,7 @@ pub fn import(args: &ImportOptions<'_>, observer: Rc<dyn Observer>) -> Result<Im
     let staging = Staging::create(&LAYOUT, args.data_dir, args.kafka_log_dirs)?;
     observer.begin(source.log_len());
     let report = Report::new(Rc::clone(&observer), args.salvage);
-    let imported = write(args.node_id, &mut source, &staging, &report);
+    let imported = write(args, &mut source, &staging, &report);
     observer.end();
     let summary = imported.and_then(|summary| source.lock().map(|()| summary));
     let summary = summary.map_err(|failure| ToolError {
@@ -108,7 +111,7 @@ pub fn import(args: &ImportOptions<'_>, observer: Rc<dyn Observer>) -> Result<Im
 
 /// Writes a complete data directory into `staging`.
 fn write(
-    node: BrokerId,
+    args: &ImportOptions<'_>,
     source: &mut Source,
     staging: &Staging,
     report: &Report,
@@ -125,8 +128,11 @@ fn write(
         metadata::read(&ReplicaReader { source, report })?
     };
     if let Some(kafka) = &kafka {
+        let omissions = omissions::find(kafka, &empty_state());
+        crate::omissions::accept(&omissions, args.is_forced, report.observer())?;
         source.mark_compacted(kafka);
     }
+    let node = args.node_id;
     let reader = ReplicaReader { source, report };
     let defaults = settings::cluster_defaults(kafka.as_ref(), report);
     let loader = BlockingLoader::create(staging.path(), node)?;
@@ -136,13 +142,28 @@ fn write(
     let offset_count = coordinators::import(&mut importer)?;
 
     let producer_ids = importer.producer_ids.iter().map(|id| id.serial().0);
+    // So the next export, which sets that bit again, gives no two producers the same id.
+    let producer_ids = producer_ids.map(|id| {
+        if is_export {
+            id & !PRODUCER_IDS_END
+        } else {
+            id
+        }
+    });
     let used = producer_ids.filter(|id| *id < PRODUCER_IDS_END).max();
     let next_producer_id = match (&kafka, used) {
         (Some(kafka), _) if !is_export => used.map_or(0, |id| id + 1).max(kafka.next_producer_id),
         (_, used) => used.unwrap_or(0) + PRODUCER_IDS_MARGIN,
     };
     let topics = importer.topics.into_values().collect();
-    let state = metadata_state(topics, &defaults, next_producer_id.min(PRODUCER_IDS_END));
+    let mut state = metadata_state(topics, &defaults, next_producer_id.min(PRODUCER_IDS_END));
+    let statics = StaticSettings::default();
+    for (group, configs) in kafka.iter().flat_map(|it| &it.group_configs) {
+        let copied = state.copy_group_configs(group, configs, &state.layers(node, &statics));
+        for record in &copied.records {
+            state.apply(record).expect("it needs nothing else");
+        }
+    }
     importer.loader.finish(state)?;
     Ok(Imported {
         stored_len: importer.stored_len,
@@ -153,12 +174,17 @@ fn write(
     })
 }
 
-fn metadata_state(topics: Vec<Topic>, defaults: &Configs, next_producer_id: i64) -> MetadataState {
+fn empty_state() -> MetadataState {
     let mut state = MetadataState::default();
     let raised = state.apply(&MetadataRecord::LevelChanged {
         level: ClusterLevel::LATEST,
     });
     raised.expect("an empty state has the lowest level");
+    state
+}
+
+fn metadata_state(topics: Vec<Topic>, defaults: &Configs, next_producer_id: i64) -> MetadataState {
+    let mut state = empty_state();
     let mut apply = |record| state.apply(&record).expect("names and ids are unique");
     let (first, end) = (0, next_producer_id);
     apply(MetadataRecord::ProducerIdsAllocated { first, end });

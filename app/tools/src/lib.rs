@@ -12,6 +12,7 @@ pub mod import;
 pub mod logs;
 pub mod mosquitto;
 mod observer;
+pub mod omissions;
 pub mod recover;
 pub mod repair;
 pub mod sealed;

@@ -13,7 +13,9 @@ use super::failure::Failure;
 use super::interrupt;
 use super::output::{self, Output};
 use super::progress::Progress;
+use super::topic::key_value;
 use crate::command::terminal;
+use crate::settings_sources::Sources;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -21,10 +23,10 @@ Examples:
   highwater export --data-dir node-1 --data-dir node-2 --data-dir node-3 --kafka-log-dir export
   highwater export --data-dir highwater-data --kafka-log-dir export --topic orders
 
-Stop the brokers first; their directories are only read. Offsets, timestamps, producer ids and
-transaction markers are kept, and open transactions are ended. The export appears only once it is
-complete. Its script restore.sh loads the topics, their settings and the group offsets into a Kafka
-cluster: see docs/users/migration.md. Share groups are not exported.
+Stop the brokers first; their directories are only read. Offsets, timestamps and transaction
+markers are kept, and open transactions are ended. The export appears only once it is complete. Its
+script restore.sh loads the topics and the groups into a Kafka cluster. If the cluster has state that
+is not exported, such as users, the command lists it and needs --force: see docs/users/migration.md.
 Exit code 6 if a log is corrupt.";
 
 /// Arguments of `export`.
@@ -47,6 +49,15 @@ pub struct ExportArgs {
     /// records may then be missing, or uncommitted.
     #[arg(long)]
     allow_missing_replicas: bool,
+    /// The broker's settings file, for the object store and the defaults of topics; as for `start`, HIGHWATER_* variables override it.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Override one setting, such as remote.storage.url; may be repeated.
+    #[arg(short, value_name = "KEY=VALUE", value_parser = key_value)]
+    c: Vec<(String, String)>,
+    /// Export although the cluster has state that is not exported.
+    #[arg(long)]
+    force: bool,
     /// Output format.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
@@ -58,7 +69,12 @@ pub struct ExportArgs {
 /// See [`Failure`]. Nothing was exported.
 pub fn run(args: &ExportArgs) -> Result<(), Failure> {
     interrupt::catch()?;
+    let settings = Sources::read_checked(args.config.as_deref(), &args.c)
+        .map_err(Failure::usage)?
+        .1;
     let options = ExportOptions {
+        settings: &settings,
+        is_forced: args.force,
         data_dirs: &args.data_dir,
         kafka_log_dir: &args.kafka_log_dir,
         topics: &args.topic,

@@ -28,9 +28,10 @@ the exit code is then 1. Limits on load or protocol features, such as max_connec
 are reported as not kept.
 
 Stop Kafka first; its directories are only read. Imports records with their offsets, timestamps,
-leader epochs, producers and transactions, topic settings and committed offsets. Does not import
-users, ACLs or quotas. Of several replicas, the most complete one is taken. The result is a single
-node, which others can join. An interrupted import leaves no usable data directory: run it again.
+leader epochs, producers and transactions, topic settings and groups. If Kafka has state that is not
+imported, such as users or ACLs, the command lists it and needs --force. Of several replicas, the most
+complete one is taken. The result is a single node, which others can join. An interrupted import leaves
+no usable data directory: run it again.
 
 Faults in Kafka's files go to standard output, as with `highwater log dump`. Exit code 1 if a
 partition was left out; the others are imported.";
@@ -55,6 +56,9 @@ pub struct ImportArgs {
     /// Import the readable records of corrupt partitions, and accept missing partitions; with --mosquitto, leave out the passwords and stored data that cannot be imported.
     #[arg(long)]
     salvage: bool,
+    /// Import although Kafka has state that is not imported.
+    #[arg(long, conflicts_with = "mosquitto")]
+    force: bool,
     /// Format of the faults.
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
@@ -82,12 +86,13 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
         data_dir,
         node_id: BrokerId(args.node_id),
         salvage: args.salvage,
+        is_forced: args.force,
     };
     let progress = Progress::of_import(matches!(args.output, Output::Json));
     let imported = import(&options, Rc::new(progress))?;
     let (dir, node) = (data_dir.display(), args.node_id);
     output::note(&format!(
-        "Imported {} in {} of {}, and {}. Users, ACLs and quotas are not imported.\n\
+        "Imported {} in {} of {}, and {}.\n\
          Start the broker with: highwater start --data-dir {dir} --node-id {node}\n\
          Add --config server.properties to keep the settings of the Kafka broker.",
         output::size(imported.stored_len),

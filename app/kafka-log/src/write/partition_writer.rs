@@ -114,9 +114,7 @@ impl PartitionWriter {
     /// block `read_committed` consumers forever. Each gets a commit marker if its producer is in
     /// `committing`, and an abort marker otherwise.
     ///
-    /// The log ends with an empty segment whose snapshot has no producers. Every cluster allocates
-    /// producer ids from 0, and Kafka would acknowledge and drop the first batches of a new
-    /// producer that match the sequence numbers of an old one with its id.
+    /// The log ends with an empty segment whose snapshot has no producers, because none continues there.
     ///
     /// # Errors
     /// [`WriteError::Io`].

@@ -1,10 +1,10 @@
-//! Replays the coordinators' internal topics: decided transactions and committed group offsets.
+//! Replays the coordinators' internal topics: decided transactions, group offsets and share groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_coordinator::groups::{Committed, Key};
+use highwater_coordinator::groups::{Committed, Key, SharePartitionValue};
 use highwater_coordinator::machine::{Record, RecordError};
 use highwater_coordinator::transactions::{self, TransactionState};
 use highwater_metadata::Topic;
@@ -56,7 +56,7 @@ impl Decisions {
 }
 
 /// A group id, a topic and a partition.
-type OffsetKey = (Arc<str>, Arc<str>, u32);
+pub(super) type OffsetKey = (Arc<str>, Arc<str>, u32);
 
 /// The position of a record in `__consumer_offsets`, and the offset that it commits; `None` if it
 /// deletes the offset.
@@ -68,8 +68,8 @@ pub(super) struct GroupOffsets {
     commits: BTreeMap<OffsetKey, Commit>,
     /// The commits of open transactions, in the partition that is being replayed.
     staged: Vec<(ProducerId, OffsetKey, Commit)>,
-    /// The share groups with state in an exported partition. That state is not exported.
-    shared: BTreeSet<(Arc<str>, TopicIdPartition)>,
+    /// The start offsets of the share groups.
+    starts: BTreeMap<OffsetKey, Offset>,
 }
 
 impl GroupOffsets {
@@ -83,6 +83,7 @@ impl GroupOffsets {
         let Some(topic) = source.state().topic(OFFSETS_TOPIC) else {
             return Ok(offsets);
         };
+        let names = BTreeMap::from_iter(topics.iter().map(|it| (it.id, &it.name)));
         for (number, log) in (0..).zip(source.logs_of(topic)?) {
             log.scan(&mut |batch, _| {
                 let facts = &batch.head.facts;
@@ -94,10 +95,15 @@ impl GroupOffsets {
                 for_each_record(&log, batch, &mut |at, record| {
                     let key = Key::decode(&record.key)?;
                     if let Key::SharePartition { group, partition } = key {
-                        match record.value {
-                            Some(_) => offsets.shared.insert((group, partition)),
-                            None => offsets.shared.remove(&(group, partition)),
-                        };
+                        let value = record.value.as_ref().map(SharePartitionValue::decode);
+                        let start = value.transpose()?.and_then(|it| Some(it.state?.start));
+                        if let Some(name) = names.get(&partition.topic) {
+                            let key = (group, Arc::clone(name), partition.partition);
+                            match start {
+                                Some(start) => offsets.starts.insert(key, start),
+                                None => offsets.starts.remove(&key),
+                            };
+                        }
                         return Ok(());
                     }
                     match (decode_commit(key, record, topics)?, transaction) {
@@ -115,16 +121,12 @@ impl GroupOffsets {
             }
             offsets.staged.clear();
         }
-        let ids: BTreeSet<_> = topics.iter().map(|it| it.id).collect();
-        offsets
-            .shared
-            .retain(|(_, partition)| ids.contains(&partition.topic));
         Ok(offsets)
     }
 
-    /// The share groups that have state in the exported topics.
-    pub(super) fn share_groups(&self) -> BTreeSet<&str> {
-        self.shared.iter().map(|(group, _)| &**group).collect()
+    /// The start offsets of the share groups, by group, topic and partition.
+    pub(super) fn share_starts(&self) -> impl Iterator<Item = (&OffsetKey, i64)> {
+        self.starts.iter().map(|(key, start)| (key, start.wire()))
     }
 
     /// The offsets, by group, topic and partition.
@@ -176,7 +178,7 @@ fn decode_commit(
 }
 
 /// Calls `apply` with the offset and content of each record of `batch`, which is verified.
-fn for_each_record(
+pub(super) fn for_each_record(
     log: &LogFiles,
     batch: &StoredBatch<'_>,
     apply: &mut dyn FnMut(Offset, &Record) -> Result<(), RecordError>,

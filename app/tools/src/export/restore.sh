@@ -129,7 +129,43 @@ finish() {
     check_offsets "${groups[@]}" "$@"
     set_offsets "${groups[@]}" "$@"
   fi
-  echo "Kafka serves all exported partitions, and has the offsets of ${#groups[@]} groups. Clients can start."
+  set_group_settings "$@"
+  set_share_offsets "$@"
+  echo "Kafka serves all exported partitions, and has the offsets of $((${#groups[@]} + share_count)) groups. Clients can start."
+}
+
+set_group_settings() {
+  local line group settings=() previous=
+  # One call for each group, because its settings may be valid only together.
+  while IFS= read -r line; do
+    group=${line#* }
+    if [ "$group" != "$previous" ] && [ ${#settings[@]} -gt 0 ]; then
+      tool kafka-configs --alter --entity-type groups "--entity-name=$previous" \
+        "--add-config=$(IFS=,; echo "${settings[*]}")" "$@" ||
+        fail "cannot configure the group $previous. Correct that, or its lines in group-settings.txt, and repeat this step."
+      settings=()
+    fi
+    previous=$group
+    settings+=("${line%% *}")
+  done < <(cat "$export_dir/group-settings.txt"; echo)
+}
+
+# The tool takes one group at a time. Sets share_count.
+set_share_offsets() {
+  local quoted group file output
+  share_count=0
+  file=$(mktemp)
+  trap "rm -f $(printf %q "$file")" EXIT
+  while IFS= read -r quoted; do
+    group=${quoted:1:-1}
+    group=${group//\"\"/\"}
+    quoted=$quoted awk 'match($0, /,[^,]+,[0-9]+,[0-9]+$/) && substr($0, 1, RSTART - 1) == ENVIRON["quoted"] {
+      print substr($0, RSTART + 1) }' "$export_dir/share-offsets.csv" >"$file"
+    output=$(tool kafka-share-groups --reset-offsets --execute --from-file "$file" "--group=$group" "$@" 2>&1) &&
+      ! grep -q '^Error' <<<"$output" || fail "cannot set the start offsets of the share group $group: $output"
+    echo "$output"
+    share_count=$((share_count + 1))
+  done < <(sed -E 's/,[^,]+,[0-9]+,[0-9]+$//' "$export_dir/share-offsets.csv" | uniq)
 }
 
 # Prints the exported partitions whose end in Kafka is below or above that of the export. A

@@ -1,5 +1,6 @@
 //! The files of an export that Kafka's tools read, and the script that runs those tools.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +12,7 @@ use highwater_metadata::Topic;
 use highwater_metadata::settings::{Configs, TOPIC_KEYS};
 use highwater_real_runtime::text;
 
-use super::coordinators::GroupOffsets;
+use super::coordinators::{GroupOffsets, OffsetKey};
 use super::source::Source;
 
 /// Settings that Kafka lacks.
@@ -44,8 +45,8 @@ pub(super) fn write_topics(
     let (mut text, mut own_text, mut unlimited_count) = (String::new(), String::new(), 0);
     for topic in topics {
         let mut settings = settings_of(source, topic);
-        // The retention in the broker's settings file is unknown here, and Kafka's default of seven
-        // days could delete records right after the start.
+        // Without --config the retention in the broker's settings file is unknown, and Kafka's default
+        // of seven days could delete records right after the start.
         if !settings.contains_key("retention.ms") {
             settings.insert("retention.ms".to_owned(), "-1".to_owned());
             unlimited_count += 1;
@@ -97,36 +98,53 @@ fn settings_of(source: &Source, topic: &Topic) -> Configs {
     settings
 }
 
-/// Writes `group-offsets.csv` for `kafka-consumer-groups.sh --reset-offsets --from-file`, and
-/// `groups.txt` with one group id per line. Returns the number of groups.
+/// Writes the files with the offsets and the settings of the groups. Returns the number of groups that
+/// have offsets.
 pub(super) fn write_groups(
     dir: &Path,
     source: &Source,
     offsets: &GroupOffsets,
 ) -> Result<usize, WriteError> {
-    let (mut csv, mut ids, mut group_count) = (String::new(), String::new(), 0);
-    let mut previous = None;
-    for ((group, topic, partition), offset) in offsets.iter() {
-        let is_new = previous.replace(group) != Some(group);
-        if group.is_empty() || group.contains(['\n', '\r', '\0']) {
-            if is_new {
-                source.observer().note(&format!(
-                    "warning: left out the offsets of group {group:?}: Kafka's tools cannot read \
-                     this id"
-                ));
-            }
-            continue;
+    let ids = write_offsets(&dir.join(restore_file::GROUP_OFFSETS), offsets.iter())?;
+    let shared = write_offsets(
+        &dir.join(restore_file::SHARE_OFFSETS),
+        offsets.share_starts(),
+    )?;
+    let lines = String::from_iter(ids.iter().map(|id| format!("{id}\n")));
+    write_file(&dir.join(restore_file::GROUPS), lines.as_bytes())?;
+    let mut lines = String::new();
+    for (group, configs) in source
+        .state()
+        .configured_groups()
+        .filter(|it| is_readable_id(it.0))
+    {
+        // An empty value is the default, and `kafka-configs.sh` rejects it.
+        for (key, value) in configs.iter().filter(|(_, value)| !value.is_empty()) {
+            let _ = writeln!(lines, "{key}={value} {group}");
         }
-        if is_new {
-            let _ = writeln!(ids, "{group}");
-            group_count += 1;
-        }
+    }
+    write_file(&dir.join(restore_file::GROUP_SETTINGS), lines.as_bytes())?;
+    Ok(ids.len() + shared.len())
+}
+
+/// Whether Kafka's tools can read the group id `id`.
+pub(super) fn is_readable_id(id: &str) -> bool {
+    !id.is_empty() && !id.contains(['\n', '\r', '\0'])
+}
+
+/// Writes `offsets` as `--reset-offsets --from-file` reads them, and returns their groups.
+fn write_offsets<'a>(
+    path: &Path,
+    offsets: impl Iterator<Item = (&'a OffsetKey, i64)>,
+) -> Result<BTreeSet<&'a str>, WriteError> {
+    let (mut csv, mut ids) = (String::new(), BTreeSet::new());
+    for ((group, topic, partition), offset) in offsets.filter(|(key, _)| is_readable_id(&key.0)) {
+        ids.insert(&**group);
         let quoted = group.replace('"', "\"\"");
         let _ = writeln!(csv, "\"{quoted}\",{topic},{partition},{offset}");
     }
-    write_file(&dir.join(restore_file::GROUP_OFFSETS), csv.as_bytes())?;
-    write_file(&dir.join(restore_file::GROUPS), ids.as_bytes())?;
-    Ok(group_count)
+    write_file(path, csv.as_bytes())?;
+    Ok(ids)
 }
 
 /// Writes the script that loads the export into a Kafka cluster.

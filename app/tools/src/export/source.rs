@@ -7,13 +7,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use highwater_log::{LogCheckpoint, StoredCheckpoints, read_checkpoints, stored_node_id};
-use highwater_metadata::settings::Source as SettingSource;
+use highwater_metadata::settings::{Layers, Source as SettingSource};
 use highwater_metadata::{MetadataState, PartitionState, StaticSettings, Topic, read_state_at_end};
 use highwater_real_runtime::RealDisk;
 use highwater_real_runtime::disk::{META_FILE, reject_other_release};
 use highwater_runtime::Disk;
 use highwater_types::{BrokerId, LevelRange, TopicIdPartition};
 
+use super::ExportOptions;
 use super::log_files::{LogFiles, Tip};
 use crate::sealed::LogStarts;
 use crate::{Observer, ToolError, ToolErrorKind, logs};
@@ -23,6 +24,7 @@ pub(super) struct Source {
     /// Never empty. The one with the newest metadata is first.
     brokers: Vec<BrokerDir>,
     allows_missing_replicas: bool,
+    statics: StaticSettings,
     observer: Rc<dyn Observer>,
 }
 
@@ -42,14 +44,13 @@ struct BrokerDir {
 }
 
 impl Source {
-    /// Opens and locks the data directories `dirs`, without modifying them.
+    /// Opens and locks the data directories of `args`, without modifying them.
     pub(super) fn open(
-        dirs: &[PathBuf],
-        allows_missing_replicas: bool,
+        args: &ExportOptions<'_>,
         observer: Rc<dyn Observer>,
     ) -> Result<Self, ToolError> {
         let mut brokers: Vec<BrokerDir> = Vec::new();
-        for dir in dirs {
+        for dir in args.data_dirs {
             let broker = BrokerDir::open(dir)?;
             for other in &brokers {
                 let both = format!("{} and {}", other.path.display(), dir.display());
@@ -67,7 +68,8 @@ impl Source {
         }
         Ok(Self {
             brokers,
-            allows_missing_replicas,
+            allows_missing_replicas: args.allows_missing_replicas,
+            statics: args.settings.clone(),
             observer,
         })
     }
@@ -101,12 +103,14 @@ impl Source {
         Ok(topics)
     }
 
-    /// The value of the topic setting `name`, if it is set on the topic or as a dynamic broker
-    /// default. The settings file of a broker is not part of its data directory.
+    /// The settings of the broker with the newest metadata.
+    pub(super) fn layers(&self) -> Layers<'_> {
+        self.state().layers(self.brokers[0].id, &self.statics)
+    }
+
+    /// The value of the topic setting `name`, if it is set on the topic or as a broker default.
     pub(super) fn setting(&self, topic: &Topic, name: &'static str) -> Option<String> {
-        let statics = StaticSettings::default();
-        let layers = self.state().layers(self.brokers[0].id, &statics);
-        let found = layers.topic_value(name, &topic.configs);
+        let found = self.layers().topic_value(name, &topic.configs);
         (found.source != SettingSource::Default).then_some(found.value)
     }
 

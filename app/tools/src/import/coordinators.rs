@@ -1,13 +1,14 @@
-//! Imports the state of Kafka's coordinators: committed offsets, and the transactions to end.
+//! Imports the state of Kafka's coordinators: committed offsets, share groups, and the transactions to end.
 //!
 //! Their topics are not copied. They are replayed, and the result is written in our own format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_coordinator::groups::{Committed, OffsetOrigin};
+use highwater_coordinator::groups::{Committed, OffsetOrigin, ShareStart, imported_share_group};
 use highwater_coordinator::transactions::{TransactionMetadata, TransactionState};
 use highwater_kafka_log::offsets::{GroupOffset, GroupOffsets, OffsetKey};
 use highwater_kafka_log::prepared::PreparedCommits;
+use highwater_kafka_log::share_state::{SHARE_STATE_TOPIC, ShareStarts};
 use highwater_kafka_log::{Batch, Malformed, Partition};
 use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_record::TransactionOutcome;
@@ -30,7 +31,7 @@ pub(super) fn import(importer: &mut Importer<'_>) -> Result<usize, ToolError> {
     let replicas = importer.replicas_of(TRANSACTIONS_TOPIC);
     let mut prepared = PreparedCommits::default();
     for index in 0..replicas.partitions.len() {
-        prepared.merge(replay(importer, &replicas, index, false)?.prepared);
+        prepared.merge(replay(importer, &replicas, index, Content::Transactions)?.prepared);
     }
     let mut transactions = InternalTopic::new(
         importer,
@@ -47,7 +48,7 @@ pub(super) fn import(importer: &mut Importer<'_>) -> Result<usize, ToolError> {
     let mut offsets =
         InternalTopic::new(importer, OFFSETS_TOPIC, &replicas, settings.offsets_topic);
     for index in 0..replicas.partitions.len() {
-        let mut found = replay(importer, &replicas, index, true)?.offsets;
+        let mut found = replay(importer, &replicas, index, Content::Offsets)?.offsets;
         let (topic, partition) = (OFFSETS_TOPIC.into(), index as u32);
         let name = TopicPartition { topic, partition };
         for producer in found.open_transactions() {
@@ -62,22 +63,72 @@ pub(super) fn import(importer: &mut Importer<'_>) -> Result<usize, ToolError> {
         add_offset(importer, &key, GroupOffset::at(offset), &mut offsets);
         offsets.write_if_full(importer)?;
     }
-    let count = offsets.record_count;
+    let count = offsets.record_count + add_share_groups(importer, &mut offsets)?;
     offsets.finish(importer, LeaderEpoch(0))?;
     Ok(count)
 }
 
-/// Replays a partition of `__consumer_offsets` if `has_offsets`, else of `__transaction_state`. The
-/// result is empty if the partition is left out.
+/// Adds the share groups to `out`. Returns the number of their start offsets.
+fn add_share_groups(
+    importer: &mut Importer<'_>,
+    out: &mut InternalTopic,
+) -> Result<usize, ToolError> {
+    let (replicas, mut starts) = (importer.replicas_of(SHARE_STATE_TOPIC), Vec::new());
+    for index in 0..replicas.partitions.len() {
+        starts.extend(
+            replay(importer, &replicas, index, Content::ShareGroups)?
+                .shares
+                .into_starts(),
+        );
+    }
+    for ((group, name, index), offset) in super::exported::share_offsets(importer.reader.source)? {
+        let id = importer
+            .topics
+            .get(&*name)
+            .map_or(TopicId::NONE, |topic| topic.id);
+        starts.extend(Offset::from_wire(offset).map(|offset| ((group, id, index), offset)));
+    }
+    let topics = BTreeMap::from_iter(importer.topics.values().map(|topic| (topic.id, topic)));
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for ((group, id, index), offset) in starts {
+        let topic = topics.get(&id);
+        let Some((topic, partition)) =
+            topic.and_then(|it| Some((it, it.partitions.get(index as usize)?)))
+        else {
+            let text = "start offsets are dropped, because their partition is not imported";
+            importer.reader.report.note(&group, text);
+            continue;
+        };
+        let start = ShareStart {
+            offset: Some(offset),
+            leader_epoch: partition.leader_epoch,
+            partition_count: topic.partitions.len() as u32,
+        };
+        groups
+            .entry(group)
+            .or_default()
+            .push((TopicIdPartition::new(id, index), start));
+    }
+    let count = groups.values().map(Vec::len).sum();
+    for (group, starts) in groups {
+        for record in imported_share_group(&(*group).into(), starts, importer.loader.now_ms()) {
+            out.push(&group, record);
+        }
+        out.write_if_full(importer)?;
+    }
+    Ok(count)
+}
+
+/// Replays a partition of an internal topic. The result is empty if the partition is left out.
 fn replay(
     importer: &mut Importer<'_>,
     topic: &TopicReplicas<'_>,
     index: usize,
-    has_offsets: bool,
+    content: Content,
 ) -> Result<Replay, ToolError> {
     let (report, replicas) = (importer.reader.report, &topic.partitions[index]);
     let mut replay = Replay {
-        has_offsets,
+        content,
         salvage: report.salvage,
         ..Replay::default()
     };
@@ -100,10 +151,10 @@ fn replay(
             Ok(replay)
         }
         Outcome::LeftOut(why, _) => {
-            let effect = if has_offsets {
-                "its groups have no committed offsets"
-            } else {
-                "its unfinished commits are aborted"
+            let effect = match content {
+                Content::Transactions => "its unfinished commits are aborted",
+                Content::Offsets => "its groups have no committed offsets",
+                Content::ShareGroups => "its share groups have no start offsets",
             };
             report.leave_out(&name, &format!("{why}; {effect}"));
             Ok(Replay::default())
@@ -187,21 +238,31 @@ fn add_offset(
     );
 }
 
+/// What an internal topic has.
+#[derive(Clone, Copy, Default)]
+enum Content {
+    #[default]
+    Transactions,
+    Offsets,
+    ShareGroups,
+}
+
 /// The state of one partition of an internal topic.
 #[derive(Default)]
 struct Replay {
-    has_offsets: bool,
+    content: Content,
     salvage: bool,
     /// Whether a record could not be decoded.
     has_skipped: bool,
     log_start: Offset,
     offsets: GroupOffsets,
     prepared: PreparedCommits,
+    shares: ShareStarts,
 }
 
 impl Target for Replay {
     fn begin(&mut self, partition: &Partition) -> Result<(), Stop> {
-        (self.offsets, self.prepared) = Default::default();
+        (self.offsets, self.prepared, self.shares) = Default::default();
         (self.log_start, self.has_skipped) = (partition.log_start, false);
         Ok(())
     }
@@ -215,10 +276,11 @@ impl Target for Replay {
         let transaction = batch.is_transactional().then_some(producer);
         for record in batch.all_records() {
             let (at, key, value) = (record.offset, record.key.unwrap_or_default(), record.value);
-            let applied = match self.has_offsets {
+            let applied = match self.content {
                 _ if batch.is_control() || at < self.log_start => Ok(()),
-                true => self.offsets.apply(at, key, value, transaction),
-                false => self.prepared.apply(key, value),
+                Content::Offsets => self.offsets.apply(at, key, value, transaction),
+                Content::Transactions => self.prepared.apply(key, value),
+                Content::ShareGroups => self.shares.apply(key, value),
             };
             match applied {
                 Ok(()) => {}

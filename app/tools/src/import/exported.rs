@@ -30,12 +30,26 @@ pub(super) fn metadata(source: &Source) -> Result<Option<ClusterMetadata>, ToolE
             .entry(topic.name)
             .and_modify(|it| it.extend(own));
     }
+    for (group, key, value) in
+        read_lines(source, restore_file::GROUP_SETTINGS, parse_group_setting)?
+    {
+        metadata
+            .group_configs
+            .entry(group)
+            .or_default()
+            .insert(key, value);
+    }
     Ok(Some(metadata).filter(|it| !it.topic_configs.is_empty()))
 }
 
 /// The offsets of `group-offsets.csv`; none unless `source` is an export.
 pub(super) fn group_offsets(source: &Source) -> Result<Vec<(OffsetKey, i64)>, ToolError> {
     read_lines(source, restore_file::GROUP_OFFSETS, parse_offset)
+}
+
+/// The start offsets of `share-offsets.csv`; none unless `source` is an export.
+pub(super) fn share_offsets(source: &Source) -> Result<Vec<(OffsetKey, i64)>, ToolError> {
+    read_lines(source, restore_file::SHARE_OFFSETS, parse_offset)
 }
 
 fn read_lines<T>(
@@ -92,6 +106,13 @@ fn parse_topic(line: &str) -> Option<(TopicMetadata, Configs)> {
         TopicMetadata { name, partitions },
         configs.collect::<Option<_>>()?,
     ))
+}
+
+/// Parses `KEY=VALUE GROUP`, and returns the group first.
+fn parse_group_setting(line: &str) -> Option<(String, String, String)> {
+    let (setting, group) = line.split_once(' ')?;
+    let (key, value) = setting.split_once('=')?;
+    Some((group.to_owned(), key.to_owned(), value.to_owned()))
 }
 
 /// Parses `"GROUP",TOPIC,PARTITION,OFFSET`. Only the group id may contain commas.

@@ -45,6 +45,10 @@ impl Report {
         self.done_len.set(self.done_len.get() + log_len);
     }
 
+    pub(super) fn observer(&self) -> &dyn Observer {
+        &*self.observer
+    }
+
     pub(super) fn is_interrupted(&self) -> bool {
         self.observer.is_interrupted()
     }

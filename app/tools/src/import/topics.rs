@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_kafka_log::metadata::{ClusterMetadata, METADATA_TOPIC, TopicMetadata};
+use highwater_kafka_log::share_state::SHARE_STATE_TOPIC;
 use highwater_metadata::settings::Configs;
 use highwater_metadata::state::{
     AUDIT_TOPIC, Limits, OFFSETS_TOPIC, PRESENCE_TOPIC, QUEUED_TOPIC, RETAINED_TOPIC,
@@ -19,8 +20,7 @@ use super::source::Replica;
 use crate::ToolError;
 
 /// Internal topics whose records would mean nothing, or something else, to Highwater.
-const SKIPPED_TOPICS: [&str; 6] = [
-    "__share_group_state",
+const SKIPPED_TOPICS: [&str; 5] = [
     AUDIT_TOPIC,
     PRESENCE_TOPIC,
     QUEUED_TOPIC,
@@ -108,7 +108,14 @@ impl<'a> Importer<'a> {
                 report.note(name, "this internal topic is not imported");
             } else if let Err(error) = check_topic_name(name) {
                 report.leave_out(name, &error.to_string());
-            } else if ![METADATA_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name) {
+            } else if ![
+                METADATA_TOPIC,
+                OFFSETS_TOPIC,
+                SHARE_STATE_TOPIC,
+                TRANSACTIONS_TOPIC,
+            ]
+            .contains(&name)
+            {
                 let replicas = self.replicas_of(name);
                 total += replicas.partitions.len() as u64;
                 if total > total_max {
