@@ -11,6 +11,9 @@ from ledgers.load import RECONNECT, when_ready
 USER, PASSWORD = "link", "a-Secret#of=the:link"
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 
+# A mirror without ACLs would lack those of its source.
+AUTHORIZER = {"authorizer.enable": "true", "super.users": "User:ANONYMOUS"}
+
 
 class SecuredKafka:
     """One broker. A link uses `address` with the file `properties`; the case itself uses `bootstrap`, without a login.

@@ -8,7 +8,7 @@ import confluent_kafka.admin as cka
 from harness.checks import equal, eventually
 from harness.process import run
 
-from .secured_kafka import SecuredKafka, await_all, read_topic
+from .secured_kafka import AUTHORIZER, SecuredKafka, await_all, read_topic
 
 DAY_MS = 86_400_000
 
@@ -44,7 +44,7 @@ def test_a_mirror_keeps_old_records_until_its_promotion_and_loses_a_deleted_grou
     for group in ("billing", "restarted"):
         offsets = ck.ConsumerGroupTopicPartitions(group, [ck.TopicPartition("orders", 0, 100)])
         await_all(kafka.admin.alter_consumer_group_offsets([offsets]))
-    cluster = launcher.cluster(1, {"log.retention.check.interval.ms": 500, "log.initial.task.delay.ms": 0}).start()
+    cluster = launcher.cluster(1, AUTHORIZER | {"log.retention.check.interval.ms": 500, "log.initial.task.delay.ms": 0}).start()
     admin = admin_of(cluster.bootstrap)
 
     def link(*arguments, code=0):

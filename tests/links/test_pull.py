@@ -13,7 +13,7 @@ from harness import apache_kafka
 from harness.checks import equal, eventually, same, same_items
 from harness.process import WAIT_S, run
 
-from .secured_kafka import SecuredKafka, await_all, contents, read_topic
+from .secured_kafka import AUTHORIZER, SecuredKafka, await_all, contents, read_topic
 
 PROTOCOLS = ("classic", "consumer")
 # Kafka compacts it within seconds. Tombstones stay, so that both clusters end with the same keys.
@@ -84,7 +84,7 @@ def test_a_java_application_moves_from_kafka_with_its_offsets(launcher):
     kafka.create_topic("orders", 3, {"retention.ms": "-1"})
     kafka.create_topic("balances", 2, COMPACTED)
     application = Application(launcher)
-    cluster = launcher.cluster(3, {"default.replication.factor": 3, "group.initial.rebalance.delay.ms": 0}, faults=True).start()
+    cluster = launcher.cluster(3, AUTHORIZER | {"default.replication.factor": 3, "group.initial.rebalance.delay.ms": 0}, faults=True).start()
 
     def link(*arguments, code=0):
         return run(launcher.binary, "link", *arguments, "-b", cluster.bootstrap, code=code)

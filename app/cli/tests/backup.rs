@@ -282,7 +282,7 @@ fn a_store_is_configured_in_one_command_and_changes_of_backups_are_audited() {
 }
 
 #[test]
-fn a_restored_node_reads_its_tier_and_the_offline_tools_say_that_they_do_not() {
+fn a_restored_node_and_its_export_read_the_tier() {
     let fixture = Fixture::new();
     let old = fixture.start("old", &format!("-cremote.storage.url={}", fixture.url));
     command(
@@ -297,13 +297,28 @@ fn a_restored_node_reads_its_tier_and_the_offline_tools_say_that_they_do_not() {
     fixture.restore("new/data", "", 0);
     let (data, out) = (fixture.path("new/data"), fixture.path("out"));
     assert_has(&exits(0, &format!("log dump {data}/t-0")), "t is tiered");
+    let (store, moved) = (fixture.path("store"), fixture.path("moved"));
+    let old_data = fixture.path("old/data");
+    old.stop();
+    // The settings file of the old broker names the store, and the metadata of the new one.
+    let export_old = format!("export --data-dir {old_data} --kafka-log-dir {moved}");
     assert_has(
-        &exits(
-            0,
-            &format!("export --data-dir {data} --kafka-log-dir {out}"),
-        ),
-        "offset 0 to 2 are only in the object store",
+        &exits(1, &export_old),
+        "older records are in the object store",
     );
+    exits(
+        0,
+        &format!("{export_old} -c remote.storage.url=file://{store}"),
+    );
+    exits(
+        0,
+        &format!("export --data-dir {data} --kafka-log-dir {out}"),
+    );
+    for export in [out, moved] {
+        let dump = stdout_of(&words(&format!("log dump -o json {export}")));
+        assert_eq!(dump.matches(r#""kind":"record""#).count(), 2, "{dump}");
+    }
+    let old = fixture.start("old", &format!("-cremote.storage.url={}", fixture.url));
 
     let new = fixture.start("new", "");
     produce(&new, "t", "c");
@@ -311,6 +326,42 @@ fn a_restored_node_reads_its_tier_and_the_offline_tools_say_that_they_do_not() {
         json(&new, "topic describe t")[0]["partitions"][0]["local_start_offset"] == 3
     });
     assert_eq!([consume(&old, "t"), consume(&new, "t")], ["ab", "abc"]);
+}
+
+#[test]
+fn a_restored_link_is_paused_and_continues_where_the_backup_had_it() {
+    let fixture = Fixture::new();
+    let (old, hub) = (fixture.source(""), fixture.start("hub", ""));
+    command(&old, &format!("link add hq --to {} --topics t", hub.addr));
+    let is_copied = |broker: &Broker, end: u64| {
+        let status = run(&words(&format!(
+            "link status hq -o json -b {}",
+            broker.addr
+        )))
+        .stdout;
+        serde_json::from_slice::<Value>(&status).expect("it is JSON")["partitions"][0]["position"]
+            == end
+    };
+    eventually("the copy", || is_copied(&old, 2));
+    // A clean stop stores the position.
+    old.stop();
+    let old = fixture.start("old", "");
+    command(&old, "backup create");
+    old.stop();
+    assert_has(&fixture.restore("new/data", "", 0), "link resume hq");
+
+    let new = fixture.start("new", "");
+    produce(&new, "t", "c");
+    let health = || {
+        String::from_utf8(run(&words(&format!("cluster status -o json -b {}", new.addr))).stdout)
+            .unwrap()
+    };
+    eventually("the health report", || health().contains("link_paused"));
+    assert_eq!(consume(&hub, "t"), "ab");
+    command(&new, "link resume hq");
+    eventually("the copy", || is_copied(&new, 3));
+    assert_eq!(consume(&hub, "t"), "abc");
+    eventually("a good health", || !health().contains("link_paused"));
 }
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";

@@ -32,6 +32,7 @@ const COMMANDS: &[&[&str]] = &[
     &["link", "add"],
     &["link", "status"],
     &["link", "promote"],
+    &["link", "resume"],
     &["link", "skip"],
     &["link", "remove"],
     &["session"],

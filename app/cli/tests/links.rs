@@ -92,7 +92,10 @@ fn a_pulled_topic_is_read_only_until_it_is_promoted() {
     node.fails(&add, 1, "--replace");
     node.await_status("the records", |link| link["partitions"][0]["position"] == 3);
     node.fails(&format!("{add} --replace"), 2, "deleted here too");
-    node.fails("link promote l --force", 2, "t-0: copied up to offset 3");
+    assert!(
+        node.ok("link promote l --force --dry-run")
+            .contains("t-0: copied up to offset 3")
+    );
     node.fails("topic alter t -p 2", 1, "link");
     assert!(
         node.ok("topic describe t")
@@ -117,6 +120,68 @@ fn a_pull_link_without_groups_says_so_and_its_promotion_announces_itself() {
     node.await_status("the records", |link| link["partitions"][0]["position"] == 3);
     assert!(node.ok("link status l").contains("No groups are selected"));
     node.fails("link promote l", 0, "may still complete");
+}
+
+#[test]
+fn what_a_link_leaves_out_is_shown_and_its_promotion_needs_force() {
+    let (source, node) = (Node::filled(&[]), Node::start(&[]));
+    source.ok("consume t -g billing --offset start -n 2");
+    source.ok("quota set client:meter --produce 1MB");
+    node.ok(&format!(
+        "link add l --from {} --topics t",
+        source.broker.addr
+    ));
+    node.await_status("the records", |link| link["partitions"][0]["position"] == 3);
+    for omission in [
+        "Left out: group offsets: billing",
+        "Left out: quotas: client-id meter",
+    ] {
+        assert!(node.ok("link status l").contains(omission));
+        assert!(node.ok("link promote l --dry-run").contains(omission));
+        node.fails("link promote l", 1, omission);
+        node.fails("link promote l --force", 2, omission);
+    }
+    node.ok("quota set client:meter --produce 2MB");
+    assert!(node.ok("link status l").contains("Left out: quotas"));
+    node.ok("quota set client:meter --produce 1MB");
+    assert!(!node.ok("link status l").contains("Left out: quotas"));
+    assert!(
+        node.ok("link promote l --force --yes")
+            .contains("1 topic writable")
+    );
+}
+
+#[test]
+fn a_promotion_completes_the_deletions_that_the_link_has_delayed() {
+    let (source, node) = (Node::filled(&[]), Node::start(&[]));
+    node.ok(&format!(
+        "link add l --from {} --topics t",
+        source.broker.addr
+    ));
+    node.await_status("the records", |link| link["partitions"][0]["position"] == 3);
+    source.ok("topic delete-records t -p 0 --before 2 --yes");
+    let pending = "t: the source has deleted the first 2 offsets";
+    assert!(node.ok("link status l").contains(pending));
+    node.fails("link promote l", 2, pending);
+    assert_eq!(node.ok("consume t --offset start -e"), "a\nb\nc\n");
+    node.ok("link promote l --yes");
+    assert_eq!(node.ok("consume t --offset start -e"), "c\n");
+}
+
+#[test]
+fn a_dry_run_gives_no_assurance_without_its_source() {
+    let (source, node) = (Node::filled(&[]), Node::start(&[]));
+    node.ok(&format!(
+        "link add l --from {} --topics t",
+        source.broker.addr
+    ));
+    node.await_status("the records", |link| link["partitions"][0]["position"] == 3);
+    source.broker.kill();
+    let shown = node.ok("link promote l --dry-run");
+    assert!(
+        shown.contains("Nothing was compared") && !shown.contains("no stored data"),
+        "{shown}"
+    );
 }
 
 #[test]

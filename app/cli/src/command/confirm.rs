@@ -22,6 +22,10 @@ pub(super) struct LossArgs {
 }
 
 impl LossArgs {
+    pub(super) fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
+
     /// Like [`accept_losses`]. Returns whether to make the change, which a dry run does not.
     pub(super) fn review(&self, losses: &[String]) -> Result<bool, Failure> {
         match losses {

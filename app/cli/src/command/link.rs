@@ -1,7 +1,9 @@
 //! `highwater link`: copies topics to or from another Kafka cluster.
 
 mod add;
+mod comparison;
 mod promote;
+mod resume;
 mod skip;
 mod status;
 
@@ -49,6 +51,11 @@ pub(super) enum LinkCommand {
     /// Complete the topics of a pull link, make them writable, and remove the link.
     #[command(after_help = promote::EXAMPLES)]
     Promote(promote::PromoteArgs),
+    /// Start a link that was restored from a backup.
+    #[command(after_help = resume::EXAMPLES)]
+    #[command(mut_arg("client_config", add::rename_local_config))]
+    #[command(mut_arg("bootstrap", add::explain_bootstrap))]
+    Resume(resume::ResumeArgs),
     /// Make a push link skip a record that the other cluster rejects.
     #[command(after_help = skip::EXAMPLES)]
     Skip(skip::SkipArgs),
@@ -72,28 +79,19 @@ pub(super) fn run(command: &LinkCommand) -> Result<(), Failure> {
         LinkCommand::Add(args) => add::run(args),
         LinkCommand::Status(args) => status::run(args),
         LinkCommand::Promote(args) => promote::run(args),
+        LinkCommand::Resume(args) => resume::run(args),
         LinkCommand::Skip(args) => skip::run(args),
         LinkCommand::Remove(args) => {
             let mut client = args.bootstrap.connect()?;
             let status = existing(&mut client, &args.name)?;
-            if args.remove(&mut client, &status)? {
+            let mut losses = loss::links::of_promotion(&mut client, &status);
+            losses.extend(loss::links::of_removal(&status));
+            if args.loss.review(&losses)? {
+                client.remove_link(&args.name)?;
                 writeln!(terminal::stdout(), "removed link {:?}", args.name)?;
             }
             Ok(())
         }
-    }
-}
-
-impl EditArgs {
-    /// Says what is abandoned, and removes the link if the user agrees. Returns false after a dry run.
-    fn remove(&self, client: &mut Client, status: &LinkStatus) -> Result<bool, Failure> {
-        let mut losses = loss::links::of_promotion(client, status);
-        losses.extend(loss::links::of_removal(status));
-        let is_accepted = self.loss.review(&losses)?;
-        if is_accepted {
-            client.remove_link(&self.name)?;
-        }
-        Ok(is_accepted)
     }
 }
 

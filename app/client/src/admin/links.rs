@@ -17,7 +17,7 @@ pub struct LinkView<'a> {
     pub bootstrap: &'a [String],
     /// Its id, once it was reached.
     pub remote_cluster_id: Option<&'a str>,
-    /// `running`, `incomplete`, `blocked` or `failing`.
+    /// `running`, `incomplete`, `blocked`, `failing` or `paused`.
     pub state: &'static str,
     /// Whether the state is `running` or `incomplete`.
     pub is_healthy: bool,

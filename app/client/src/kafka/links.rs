@@ -1,8 +1,8 @@
 //! Links to other clusters, which only Highwater serves.
 
 use highwater_protocol_admin::links::{
-    AddLink, DescribeLinks, LinkAdded, LinkStatus, PromoteLink, Promotion, RemoveLink,
-    SkipLinkRecord,
+    AddLink, CompareLink, Comparison, DescribeLinks, LinkAdded, LinkStatus, PromoteLink, Promotion,
+    RemoveLink, SkipLinkRecord, SkipLinkRecords,
 };
 
 use super::{Client, ClientError};
@@ -65,6 +65,23 @@ impl Client {
     pub fn promote_link(&mut self, name: &str) -> Result<Promotion, ClientError> {
         let name = name.to_owned();
         self.call_admin_once(None, &PromoteLink { name }, "promote the link")
+    }
+
+    /// Compares this cluster with the source of the pull link `name`.
+    ///
+    /// # Errors
+    /// See [`ClientError`], also if the source does not respond.
+    pub fn compare_link(&mut self, name: &str) -> Result<Comparison, ClientError> {
+        let name = name.to_owned();
+        self.call_admin(None, &CompareLink { name }, "compare the link")
+    }
+
+    /// Makes a push link skip a rejected record, and the later ones with the same error.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; they may be skipped all the same.
+    pub fn skip_link_records(&mut self, first: &SkipLinkRecord) -> Result<(), ClientError> {
+        self.call_admin(None, &SkipLinkRecords(first.clone()), "skip the records")
     }
 
     /// Makes a push link skip a rejected record.

@@ -22,9 +22,9 @@ Examples:
   highwater restore s3://backups -d data --key-file backup.key -c remote.storage.url=s3://new-tier
   highwater restore file:///mnt/backups --data-dir drill --backup 7 --topic orders --drill
 
-Restores records, dynamic settings, users, ACLs, quotas, group offsets, MQTT sessions and retained
-messages. The result is one node of a new cluster, which returns to the original replication
-factors as others join. Users that were deleted since the backup, old passwords and old ACLs are
+Restores records, dynamic settings, users, ACLs, quotas, groups, MQTT sessions, retained messages and
+links, which are paused. The result is one node of a new cluster, which returns to the original
+replication factors as others join. Users that were deleted since the backup, old passwords and old ACLs are
 valid again. The backup is only read, and no key or credential is stored.
 
 An interrupted restore leaves no usable data directory: run it again. Exit code 6 if an object is
@@ -169,6 +169,13 @@ fn print_notes(args: &RestoreArgs, options: &RestoreOptions, restored: &Restored
             "warning: the broker will connect its MQTT bridges, and may forward messages again. If \
              the original cluster is running, restore with --drill instead.",
         );
+    }
+    for link in restored.metadata.links().iter() {
+        output::note(&format!(
+            "note: the link {0} is paused. Once the original cluster no longer runs it, use `highwater \
+             link resume {0}`.",
+            link.definition.name
+        ));
     }
     if !restored.expiring_topics.is_empty() {
         output::note(&format!(

@@ -75,6 +75,7 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
                     "bridge_down",
                     "link_down",
                     "link_blocked",
+                    "link_paused",
                     "login_hook_failing",
                     "mqtt_backlog_at_risk",
                 ]

@@ -12,14 +12,14 @@ use highwater_client::kafka::Client;
 use highwater_client::login::{ClientConfig, host};
 use highwater_metadata::links::{LinkError, check_definition};
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rules};
-use highwater_protocol_admin::links::AddLink;
-use highwater_types::{LinkDefinition, LinkDirection, LinkLogin, NamePatterns};
+use highwater_protocol_admin::links::{AddLink, LinkAdded, LinkStatus};
+use highwater_types::{CopyMethod, LinkDefinition, LinkDirection, LinkLogin, NamePatterns};
 
 use super::EditArgs;
 use crate::command::bootstrap::{self, Addresses};
 use crate::command::failure::Failure;
 use crate::command::produce::Compression;
-use crate::command::{output, terminal};
+use crate::command::{Bootstrap, output, terminal};
 use crate::units::ByteRate;
 
 pub(super) const EXAMPLES: &str = "\
@@ -30,6 +30,7 @@ Examples:
   highwater link add old --from kafka-2:9092 --topics '*' --groups '*' --replace
 
 In a list, * stands for any text, and ! before an entry excludes it. Internal topics are never copied.
+With --from, a topic that stores MQTT messages here needs another pattern than *, such as its name.
 
 In this command, --client-config is for the other cluster. HIGHWATER_CLIENT_CONFIG and the options under
 Login are for this cluster, and are never sent to the other one.
@@ -102,11 +103,13 @@ pub(super) fn run(args: &AddArgs) -> Result<(), Failure> {
     let local = addresses.list();
     let mut client = Client::connect(&local, &login)?;
     let losses = match client.link(&definition.name)? {
-        None => lost_publishes(&mut client, &definition),
+        None => lost_publishes(&mut client, &definition, None),
         Some(_) if !args.replace => return Err(failed(&LinkError::Exists(definition.name))),
         Some(old) => {
             args.check_replacement(&old.definition, &definition)?;
-            loss::links::of_replacement(&old, &definition)
+            let mut losses = loss::links::of_replacement(&old, &definition);
+            losses.extend(lost_publishes(&mut client, &definition, Some(&old)));
+            losses
         }
     };
     warn_of_plaintext(&definition, login.tls.is_none() && !are_loopback(&local));
@@ -119,13 +122,7 @@ pub(super) fn run(args: &AddArgs) -> Result<(), Failure> {
     };
     let added = client.add_link(&request)?;
     writeln!(terminal::stdout(), "saved link {:?}", args.edit.name)?;
-    if let Some(failure) = added.failure {
-        output::note(&format!(
-            "warning: the other cluster is not reachable: {}. The link keeps trying; see `highwater \
-             link status`.",
-            failure.trim_end_matches('.')
-        ));
-    }
+    warn_if_unreachable(&added);
     explain_scope(&mut client, &request.definition);
     Ok(())
 }
@@ -135,7 +132,10 @@ impl AddArgs {
         let addresses = self.to.as_ref().or(self.from.as_ref());
         let addresses = addresses.expect("one of them is required");
         let login = match &self.remote_config {
-            Some(path) => self.remote_login(path, addresses)?,
+            Some(path) => {
+                check_remote_config(&self.edit.bootstrap, path, &addresses.list())?;
+                ClientConfig::read(path)?.link_login()?
+            }
             None => LinkLogin::default(),
         };
         if addresses.needs_tls() && login.tls.is_none() {
@@ -167,37 +167,6 @@ impl AddArgs {
         })
     }
 
-    /// Reads the file for the cluster at `addresses`, unless it seems to be meant for another one.
-    fn remote_login(&self, path: &Path, addresses: &Addresses) -> Result<LinkLogin, Failure> {
-        const HINT: &str = "In `link add`, --client-config has the credentials that are sent to the \
-                            other cluster, and --local-client-config those for this one.";
-        let config = ClientConfig::read(path)?;
-        let local = self.edit.bootstrap.login.client_config.as_deref();
-        let resolved = |path: &Path| fs::canonicalize(path).ok();
-        if local
-            .and_then(resolved)
-            .is_some_and(|local| Some(local) == resolved(path))
-        {
-            return Err(Failure::usage(format!(
-                "{} is the client configuration of this cluster. {HINT}",
-                path.display()
-            )));
-        }
-        if config.bootstrap.is_some() {
-            let (named, given) = (Addresses::configured(&config)?.list(), addresses.list());
-            if !given.iter().any(|address| named.contains(address)) {
-                return Err(Failure::usage(format!(
-                    "{} is for {}, not for {}. {HINT} If it is the right file, remove its \
-                     bootstrap.servers.",
-                    path.display(),
-                    named.join(","),
-                    given.join(",")
-                )));
-            }
-        }
-        Ok(config.link_login()?)
-    }
-
     fn check_replacement(&self, old: &LinkDefinition, new: &LinkDefinition) -> Result<(), Failure> {
         if old.is_push() != new.is_push() {
             return Err(failed(&LinkError::Immutable("the direction")));
@@ -214,10 +183,48 @@ impl AddArgs {
     }
 }
 
-/// A pull link that names a topic with MQTT messages is often a push link with the wrong option. One with
-/// the pattern `*` is a migration or a standby.
-fn lost_publishes(client: &mut Client, definition: &LinkDefinition) -> Vec<String> {
-    if definition.is_push() || definition.topics.including().any(|pattern| pattern == "*") {
+/// Fails if the file at `path` seems to be meant for another cluster than that at `given`.
+pub(super) fn check_remote_config(
+    own: &Bootstrap,
+    path: &Path,
+    given: &[String],
+) -> Result<(), Failure> {
+    const HINT: &str = "In this command, --client-config has the credentials that are sent to the \
+                            other cluster, and --local-client-config those for this one.";
+    let config = ClientConfig::read(path)?;
+    let local = own.login.client_config.as_deref();
+    let resolved = |path: &Path| fs::canonicalize(path).ok();
+    if local
+        .and_then(resolved)
+        .is_some_and(|local| Some(local) == resolved(path))
+    {
+        return Err(Failure::usage(format!(
+            "{} is the client configuration of this cluster. {HINT}",
+            path.display()
+        )));
+    }
+    if config.bootstrap.is_some() {
+        let named = Addresses::configured(&config)?.list();
+        if !given.iter().any(|address| named.contains(address)) {
+            return Err(Failure::usage(format!(
+                "{} is for {}, not for {}. {HINT} If it is the right file, remove its \
+                     bootstrap.servers.",
+                path.display(),
+                named.join(","),
+                given.join(",")
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// A pull link that names a topic with MQTT messages is often a push link with the wrong option.
+fn lost_publishes(
+    client: &mut Client,
+    definition: &LinkDefinition,
+    old: Option<&LinkStatus>,
+) -> Vec<String> {
+    if definition.is_push() {
         return Vec::new();
     }
     let rules = client.mapping(None).ok();
@@ -228,7 +235,12 @@ fn lost_publishes(client: &mut Client, definition: &LinkDefinition) -> Vec<Strin
     let topics = BTreeSet::from_iter(mapped.chain([MESSAGES_TOPIC]));
     topics
         .into_iter()
-        .filter(|topic| rules.stores_in(topic) && definition.selects_topic(topic))
+        .filter(|topic| rules.stores_in(topic) && definition.would_mirror(topic, true))
+        .filter(|topic| {
+            old.is_none_or(|old| {
+                !old.definition.would_mirror(topic, true) && old.partitions().all(|it| it.topic != *topic)
+            })
+        })
         .map(|topic| {
             format!(
                 "--from copies {topic} from the other cluster to this one. Unless it has records here, \
@@ -237,6 +249,16 @@ fn lost_publishes(client: &mut Client, definition: &LinkDefinition) -> Vec<Strin
             )
         })
         .collect()
+}
+
+pub(super) fn warn_if_unreachable(added: &LinkAdded) {
+    if let Some(failure) = &added.failure {
+        output::note(&format!(
+            "warning: the other cluster is not reachable: {}. The link keeps trying; see `highwater \
+             link status`.",
+            failure.trim_end_matches('.')
+        ));
+    }
 }
 
 fn failed(error: &LinkError) -> Failure {
@@ -271,9 +293,18 @@ fn warn_of_plaintext(definition: &LinkDefinition, is_local_exposed: bool) {
 /// Says what the link does not copy.
 fn explain_scope(client: &mut Client, definition: &LinkDefinition) {
     if let LinkDirection::Pull { groups, .. } = &definition.direction {
-        output::note("Users, ACLs, quotas and stored MQTT sessions are not copied.");
-        if definition.selects_topic(MESSAGES_TOPIC) {
+        output::note(&format!(
+            "Not copied: {}. `highwater link status {}` compares them with the source.",
+            CopyMethod::Standby.omitted_names(),
+            definition.name
+        ));
+        if definition.would_mirror(MESSAGES_TOPIC, true) {
             output::note("MQTT clients cannot publish to a mirrored topic until `link promote`.");
+        } else if definition.selects_topic(MESSAGES_TOPIC) {
+            output::note(
+                "* does not select the topics that store MQTT messages here. For a standby, add their \
+                 names, as in --topics '*,mqtt.messages'.",
+            );
         }
         if groups.including().next().is_none() {
             output::note("No group offsets are copied. For those, add --groups '*' --replace.");

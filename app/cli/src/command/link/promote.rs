@@ -7,24 +7,30 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use highwater_client::admin::loss;
 use highwater_client::kafka::{Client, ClientError, TIMEOUT};
-use highwater_protocol_admin::links::Promotion;
+use highwater_protocol_admin::link_summary::LinkState;
+use highwater_protocol_admin::links::{Comparison, LinkStatus, PendingDeletion, Promotion};
+use highwater_types::CopyMethod;
 
-use super::EditArgs;
+use super::{EditArgs, comparison};
 use crate::command::failure::{Failure, exit};
 use crate::command::{output, terminal};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
   highwater link promote old                      after the source's clients have stopped
-  highwater link promote old --dry-run            what retention will delete afterwards
-  highwater link promote old --force --dry-run    what would be missing if the source is gone
+  highwater link promote old --dry-run            what is left out, and what retention will delete
+  highwater link promote old --force --dry-run    also what would be missing if the source is gone
   highwater link promote old --force
 
 Stop the producers and consumers of the source first. The command fails, and changes nothing, while
-the source has new writes, open transactions or members in the link's groups. Otherwise it waits for the
-remaining records, copies the final group offsets, and makes all topics of the link writable.
+the source has new writes, open transactions or members in the link's groups, or state that this cluster
+lacks and the link does not copy, such as users. Otherwise it waits for the remaining records, copies the
+final group offsets, and makes all topics of the link writable.
 
---force neither checks nor copies anything. It shows what may be missing, and asks first.";
+--force shows what is left out, and asks. If the source is gone or still in use, it also shows what may be
+missing, and promotes the topics as they are.";
+
+const DELETED_NOW: &str = "The promotion deletes them here. To keep them, first repeat `link add` with --replace --keep-records.";
 
 /// The command gives up if the lag reaches no new minimum for this long.
 const STALL_TIME_MAX: Duration = Duration::from_secs(60);
@@ -35,7 +41,7 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 pub(in crate::command) struct PromoteArgs {
-    /// Promote the topics as they are, because the source is gone.
+    /// Promote although something is left out, or the source is gone.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -51,23 +57,117 @@ pub(super) fn run(args: &PromoteArgs) -> Result<(), Failure> {
             "link {name:?} pushes, so it has no read-only topics. `highwater link remove` ends it."
         )));
     }
-    if !args.force {
-        let losses = loss::links::of_promotion(&mut client, &status);
-        if args.edit.loss.review(&losses)? {
-            promote(&mut client, name)?;
-        }
-        return Ok(());
+    let compared = comparison::request(&mut client, &status);
+    let (review, retention) = (
+        &args.edit.loss,
+        loss::links::of_promotion(&mut client, &status),
+    );
+    let omissions = compared
+        .as_ref()
+        .map(comparison::omissions)
+        .unwrap_or_default();
+    let deletions = compared
+        .iter()
+        .flat_map(|it| comparison::deletions(it, DELETED_NOW));
+    let losses = [omissions.clone(), deletions.collect(), retention.clone()].concat();
+    if review.is_dry_run() {
+        return preview(args, &status, &compared, losses);
     }
-    if args.edit.remove(&mut client, &status)? {
-        writeln!(
-            terminal::stdout(),
-            "promoted link {name:?} by force: its topics are writable"
-        )?;
+    let reasons = match &compared {
+        Ok(_) if !omissions.is_empty() && !args.force => {
+            let remedy = "Correct that, or accept it with --force.".to_owned();
+            return Err(rejected(name, &[omissions, vec![remedy]].concat()));
+        }
+        Ok(found) => {
+            (found.unknown.iter()).for_each(|it| output::note(&format!("Not compared: {it}.")));
+            review.review(&losses)?;
+            match promote(&mut client, name, args.force)? {
+                Outcome::Promoted => return delete_records(&mut client, &found.deletions),
+                Outcome::Rejected(reasons) => reasons,
+            }
+        }
+        Err(why) => vec![format!(
+            "{}. If it is gone for good, use --force",
+            why.trim_end_matches('.')
+        )],
+    };
+    if !args.force {
+        return Err(rejected(name, &reasons));
+    }
+    let mut losses = match compared {
+        Ok(_) => Vec::from_iter(reasons.iter().map(|it| terminal::printable(it))),
+        Err(_) => [
+            vec![format!(
+                "Never copied: {}.",
+                CopyMethod::Standby.omitted_names()
+            )],
+            retention,
+        ]
+        .concat(),
+    };
+    losses.extend(loss::links::of_removal(&super::existing(
+        &mut client,
+        name,
+    )?));
+    review.review(&losses)?;
+    client.remove_link(name)?;
+    writeln!(
+        terminal::stdout(),
+        "promoted link {name:?} by force: its topics are writable"
+    )?;
+    Ok(())
+}
+
+fn preview(
+    args: &PromoteArgs,
+    status: &LinkStatus,
+    compared: &Result<Comparison, String>,
+    mut losses: Vec<String>,
+) -> Result<(), Failure> {
+    writeln!(terminal::stdout(), "{}", comparison::text(compared))?;
+    let is_stopped = !matches!(
+        status.summary().state,
+        LinkState::Running | LinkState::Incomplete
+    );
+    if args.force || compared.is_err() || is_stopped {
+        losses.extend(loss::links::of_removal(status));
+    }
+    args.edit.loss.review(&losses)?;
+    output::note(match compared {
+        Ok(found) if found.missing.is_empty() && !is_stopped => {
+            "The promotion also needs an idle source, which a dry run does not check."
+        }
+        _ => "As it is, the link can be promoted only with --force.",
+    });
+    Ok(())
+}
+
+/// Completes the deletions that the link had delayed.
+fn delete_records(client: &mut Client, deletions: &[PendingDeletion]) -> Result<(), Failure> {
+    for of_topic in deletions.chunk_by(|one, other| one.topic == other.topic) {
+        let (cluster, topic) = client.topic(&of_topic[0].topic, false)?;
+        for PendingDeletion { partition, end, .. } in of_topic {
+            client.delete_records(&cluster, &topic, partition.cast_signed(), end.wire())?;
+        }
     }
     Ok(())
 }
 
-fn promote(client: &mut Client, name: &str) -> Result<(), Failure> {
+enum Outcome {
+    Promoted,
+    /// Nothing has changed, for these reasons.
+    Rejected(Vec<String>),
+}
+
+fn rejected(name: &str, reasons: &[String]) -> Failure {
+    let reasons = Vec::from_iter(reasons.iter().map(|reason| terminal::printable(reason)));
+    Failure::failed(format!(
+        "link {name:?} cannot be promoted yet, and nothing was changed.\n  {}",
+        reasons.join("\n  ")
+    ))
+}
+
+fn promote(client: &mut Client, name: &str, is_forced: bool) -> Result<Outcome, Failure> {
     output::note(&format!(
         "promoting link {name:?}, which may still complete if this command is interrupted; \
          `highwater link status` then no longer lists it"
@@ -84,7 +184,7 @@ fn promote(client: &mut Client, name: &str) -> Result<(), Failure> {
                     terminal::stdout(),
                     "link {name:?} has ended: its topics are writable"
                 )?;
-                return Ok(());
+                return Ok(Outcome::Promoted);
             }
             Some(Promotion::Done {
                 topic_count,
@@ -100,19 +200,17 @@ fn promote(client: &mut Client, name: &str) -> Result<(), Failure> {
                     output::count(topic_count.into(), "topic"),
                     output::count(group_count.into(), "group")
                 )?;
-                return Ok(());
+                return Ok(Outcome::Promoted);
             }
-            Some(Promotion::Rejected { reasons }) => {
-                let reasons =
-                    Vec::from_iter(reasons.iter().map(|reason| terminal::printable(reason)));
-                return Err(Failure::failed(format!(
-                    "link {name:?} cannot be promoted yet, and nothing was changed.\n  {}",
-                    reasons.join("\n  ")
-                )));
-            }
+            Some(Promotion::Rejected { reasons }) => return Ok(Outcome::Rejected(reasons)),
             Some(Promotion::CatchingUp { lag_records }) => {
                 if !progress.is_advancing(lag_records, Instant::now()) {
-                    return Err(stalled(name, lag_records));
+                    let failure = stalled(name, lag_records);
+                    return if is_forced {
+                        Ok(Outcome::Rejected(vec![failure.message]))
+                    } else {
+                        Err(failure)
+                    };
                 }
                 progress.print(lag_records);
                 thread::sleep(POLL_INTERVAL);

@@ -14,6 +14,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   highwater link skip hq --dry-run          the rejected records, and why
   highwater link skip hq mqtt.messages-3
+  highwater link skip hq --all              also the later records with the same error
 
 The command skips one record in each partition, and asks first. The record stays in this cluster. If you
 correct the other cluster instead, such as its max.message.bytes, the link continues by itself.";
@@ -25,12 +26,20 @@ pub(in crate::command) struct SkipArgs {
     /// The stopped partition [default: all that have stopped at a rejected record].
     #[arg(value_name = "TOPIC-PARTITION")]
     partition: Option<String>,
+    /// Also skip the later records that the partition has now, if they are rejected with the same error.
+    #[arg(long)]
+    all: bool,
 }
 
 pub(super) fn run(args: &SkipArgs) -> Result<(), Failure> {
     let name = &args.edit.name;
     let mut client = args.edit.bootstrap.connect()?;
     let status = super::existing(&mut client, name)?;
+    let others = if args.all {
+        ", and the later ones with this error"
+    } else {
+        ""
+    };
     let (mut requests, mut losses) = (Vec::new(), Vec::new());
     for (subject, problem) in status.summary().problems {
         if let (Subject::Partition(topic, partition), Some(offset)) =
@@ -41,7 +50,7 @@ pub(super) fn run(args: &SkipArgs) -> Result<(), Failure> {
                 .is_none_or(|chosen| *chosen == subject.to_string())
         {
             losses.push(format!(
-                "{subject}: the record at offset {offset} is never sent.\n  Cause: {}\n  To read it: \
+                "{subject}: the record at offset {offset} is never sent{others}.\n  Cause: {}\n  To read it: \
                  highwater consume {topic} -p {partition} --offset {offset} -n 1 -o jsonl",
                 terminal::printable(&problem.message)
             ));
@@ -67,7 +76,11 @@ pub(super) fn run(args: &SkipArgs) -> Result<(), Failure> {
     }
     if args.edit.loss.review(&losses)? {
         for request in &requests {
-            client.skip_link_record(request)?;
+            if args.all {
+                client.skip_link_records(request)?;
+            } else {
+                client.skip_link_record(request)?;
+            }
             let SkipLinkRecord {
                 topic,
                 partition,
@@ -76,7 +89,7 @@ pub(super) fn run(args: &SkipArgs) -> Result<(), Failure> {
             } = request;
             writeln!(
                 terminal::stdout(),
-                "skipped offset {offset} of {topic}-{partition}"
+                "skipped offset {offset} of {topic}-{partition}{others}"
             )?;
         }
     }

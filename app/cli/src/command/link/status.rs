@@ -8,6 +8,7 @@ use highwater_client::admin::links::{LinkView, seconds_text};
 use highwater_types::LinkDirection;
 use serde_json::json;
 
+use super::comparison;
 use crate::command::failure::{Failure, exit};
 use crate::command::output::{self, Output};
 use crate::command::{ListArgs, terminal};
@@ -15,11 +16,12 @@ use crate::command::{ListArgs, terminal};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   highwater link status
-  highwater link status old                            with its options, partitions and groups
+  highwater link status old                            with its partitions, its groups and what it leaves out
   highwater link status -o json | jq '.[].lag_records'
 
 A link is running, failing (its requests to the other cluster fail), blocked (something waits for an
-operator) or incomplete (a leader has not reported). If one is failing or blocked, the exit code is 1.
+operator), paused (it was restored from a backup) or incomplete (a leader has not reported). If one is
+failing, blocked or paused, the exit code is 1.
 
 LAG counts the offsets that are not copied yet; a + marks a lower bound. BEHIND is how long the oldest
 of them may have waited. MISSED counts the offsets that were deleted before they were copied.";
@@ -52,6 +54,18 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
         (Output::Json, false) => output::print_json(&json!(links))?,
         (Output::Table, true) => {
             let mut text = overview(&links) + &details(&links[0]);
+            if !statuses[0].definition.is_push() {
+                let compared = comparison::request(&mut client, &statuses[0]);
+                text += &format!("\n{}", comparison::text(&compared));
+                for found in compared.iter() {
+                    let rest = "They are deleted here after link.deletion.delay.ms.";
+                    let lines = [
+                        comparison::omissions(found),
+                        comparison::deletions(found, rest),
+                    ];
+                    text.extend(lines.concat().into_iter().map(|line| line + "\n"));
+                }
+            }
             if let LinkDirection::Pull { groups, .. } = &statuses[0].definition.direction
                 && groups.including().next().is_none()
                 && !links[0].is_restricted

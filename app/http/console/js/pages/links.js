@@ -10,6 +10,7 @@ const STATES = {
   running: ["Running", "ok"],
   incomplete: ["Incomplete", "neutral"],
   blocked: ["Blocked", "bad"],
+  paused: ["Paused", "bad"],
   failing: ["Failing", "bad"],
 };
 
