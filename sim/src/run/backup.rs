@@ -1,6 +1,7 @@
 //! A backup as the simulator has read it from the object store.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_metadata::MetadataState;
@@ -18,6 +19,8 @@ pub(crate) struct Backup {
     pub metadata: MetadataState,
     pub partitions: BTreeMap<TopicIdPartition, PartitionCopy>,
     pub before: Watermarks,
+    /// The cluster's metadata from before the backup began until it was listed.
+    pub originals: Vec<Arc<MetadataState>>,
 }
 
 /// One partition of a backup.

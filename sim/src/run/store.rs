@@ -4,6 +4,7 @@ mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -34,6 +35,8 @@ pub(crate) struct Watermarks {
     pub at: Duration,
     /// The highest high watermark of each partition until then.
     pub ends: BTreeMap<TopicIdPartition, Offset>,
+    /// The index of the metadata in [`StoreWatch::states`].
+    state_index: usize,
 }
 
 /// What the simulator has seen of the store.
@@ -53,6 +56,8 @@ pub(crate) struct StoreWatch {
     /// Those of these partitions that the recovered cluster has had with tiering enabled.
     tiered_since_recovery: BTreeSet<TopicIdPartition>,
     committed: Watermarks,
+    /// Each version of the metadata that was seen.
+    states: Vec<Arc<MetadataState>>,
     /// The watermarks from just before each backup began, by its id less one.
     before_backups: Vec<Watermarks>,
     /// Every backup that was ever listed.
@@ -150,6 +155,10 @@ impl StoreWatch {
             self.before_backups.push(self.committed.clone());
         }
         self.committed.at = exec::now();
+        if !self.states.last().is_some_and(|it| Arc::ptr_eq(it, &truth)) {
+            self.committed.state_index = self.states.len();
+            self.states.push(Arc::clone(&truth));
+        }
         for (node, broker) in run.cluster.brokers() {
             for partition in broker.catalog().partitions().filter(|it| it.is_leader()) {
                 let end = self.committed.ends.entry(partition.key()).or_default();
@@ -329,17 +338,16 @@ impl StoreWatch {
             chunks.extend(self.read(store, key, &copy.log, Offset::ZERO)?);
             partitions.insert(key, PartitionCopy { key, copy, chunks });
         }
+        let before = self.before_backups.get(id as usize - 1);
+        let before = before.cloned().unwrap_or_default();
         self.backups.entry(id).or_insert_with(|| Backup {
             id,
             contents: summary.contents,
             partitions,
             metadata: MetadataState::from_snapshot(&contents.metadata)
                 .expect("a backup has a valid snapshot"),
-            before: self
-                .before_backups
-                .get(id as usize - 1)
-                .cloned()
-                .unwrap_or_default(),
+            originals: self.states[before.state_index..].to_vec(),
+            before,
         });
         Ok(())
     }

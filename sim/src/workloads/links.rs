@@ -7,10 +7,12 @@ mod check;
 mod groups;
 mod ledger;
 mod mqtt;
+mod omitted;
 mod operator;
 mod pair;
 mod plan;
 mod promotion;
+mod share;
 mod steps;
 mod topics;
 mod writers;
@@ -29,6 +31,8 @@ impl Workload for LinksPlan {
         &[
             "link.push-batch-inherited",
             "link.push-outcome-unknown",
+            "link.topic-copied-again",
+            "mqtt.retained-gap-filled",
             "workload.link-group-offset-copied",
             "workload.link-loop-ended",
             "workload.link-mirror-stopped",
@@ -38,6 +42,7 @@ impl Workload for LinksPlan {
             "workload.link-push-missed",
             "workload.link-record-skipped",
             "workload.link-retained-mirrored",
+            "workload.link-share-group-copied",
             "workload.link-write-rejected",
         ]
     }
@@ -49,6 +54,8 @@ impl Workload for LinksPlan {
             topics::create_initial(&pair).await?;
             if self.is_pull() {
                 groups::join(&pair).await?;
+                omitted::create(&pair).await?;
+                mqtt::publish_old(&pair).await?;
             }
             operator::add_links(&pair).await
         })
@@ -60,6 +67,7 @@ impl Workload for LinksPlan {
         steps::start(&pair);
         if self.is_pull() {
             groups::start(&pair);
+            pair.spawn("share-operator", share::operate(pair.clone()));
         } else if self.skips_early {
             pair.spawn("skipper", operator::skip_rejected_records(pair.clone()));
         }

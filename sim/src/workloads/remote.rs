@@ -5,6 +5,7 @@ mod keyed;
 mod operator;
 pub(crate) mod plan;
 mod restore;
+mod restored_metadata;
 mod tiering;
 
 use std::cell::RefCell;

@@ -9,6 +9,7 @@ use highwater_sim_runtime::{SimRng, chance};
 use highwater_testbed::ClientError;
 
 use super::pair::{Pair, persist, rng_of};
+use super::steps;
 use super::topics::{consume, partition_count};
 use crate::client::mqtt::{ConnectRequest, MqttSocket};
 use crate::client::retry::retry;
@@ -24,6 +25,10 @@ const NAME: &str = "publisher";
 const SILENCE: Duration = Duration::from_secs(1);
 
 const PROPERTY: &str = "mirrored MQTT messages: subscribers get them, and the retained ones";
+
+/// The publisher may replace the first of them.
+const OLD_NAMES: [&str; 3] = ["sensors/0", "sensors/old/a", "sensors/old/b"];
+const OLD_PAYLOAD: &str = "old";
 
 /// The payloads of each topic name, in order.
 type Messages = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
@@ -42,6 +47,34 @@ pub(super) async fn publish(pair: Pair) -> Result<(), Failure> {
         }
     })
     .await
+}
+
+/// Publishes the [`OLD_NAMES`] as retained messages, and deletes their records, if the plan says so.
+pub(super) async fn publish_old(pair: &Pair) -> Result<(), Failure> {
+    let (source, old) = (&pair.other, old_messages(pair));
+    if old.is_empty() {
+        return Ok(());
+    }
+    let rng = &mut rng_of(source, "old-publisher");
+    persist(source, NAME, async || {
+        let mut socket = connect(source, rng).await?;
+        for topic in OLD_NAMES {
+            send(&mut socket, topic, true, OLD_PAYLOAD, &[]).await?;
+        }
+        Ok(())
+    })
+    .await?;
+    subscribe(source, "sensors/#", &old).await?;
+    for index in 0..partition_count(source, MQTT_TOPIC_NAME) {
+        steps::delete_records(source, (MQTT_TOPIC_NAME, index)).await?;
+    }
+    Ok(())
+}
+
+fn old_messages(pair: &Pair) -> Messages {
+    let names = OLD_NAMES.into_iter();
+    let names = names.filter(|_| pair.plan.has_old_retained(pair.here.plan.seed));
+    Messages::from_iter(names.map(|name| (name.into(), vec![OLD_PAYLOAD.into()])))
 }
 
 async fn connect(run: &Run, rng: &mut SimRng) -> Result<MqttSocket, ClientError> {
@@ -69,14 +102,32 @@ async fn publish_one(
         Property::UserProperty("unit", "kelvin").encode(&mut properties);
         Property::ContentType("text/plain").encode(&mut properties);
     }
+    let (retain, topic) = (chance(rng, 300), format!("sensors/{}", pick(rng, 0, 4)));
+    send(
+        socket,
+        &topic,
+        retain,
+        &count.get().to_string(),
+        &properties,
+    )
+    .await
+}
+
+async fn send(
+    socket: &mut MqttSocket,
+    topic: &str,
+    retain: bool,
+    payload: &str,
+    properties: &[u8],
+) -> Result<(), ClientError> {
     socket.send(Packet::Publish(Publish {
         dup: false,
         qos: QoS::AtLeastOnce,
-        retain: chance(rng, 300),
-        topic: &format!("sensors/{}", pick(rng, 0, 4)),
+        retain,
+        topic,
         packet_id: 1,
-        properties: Properties::from_encoded(&properties),
-        payload: count.get().to_string().as_bytes(),
+        properties: Properties::from_encoded(properties),
+        payload: payload.as_bytes(),
     }));
     match socket.receive().await?.decode()? {
         Packet::PubAck(ack) if ack.reason.0 < 0x80 => Ok(()),
@@ -86,7 +137,7 @@ async fn publish_one(
 
 /// Checks a replay and the retained messages in the mirror and, unless it is promoted, a live subscriber.
 pub(super) async fn check_subscribers(pair: &Pair) -> Result<(), Failure> {
-    let (mut all, mut retained) = (Messages::new(), Messages::new());
+    let (mut all, mut retained) = (Messages::new(), old_messages(pair));
     for index in 0..partition_count(&pair.other, MQTT_TOPIC_NAME) {
         for record in consume(&pair.other, (MQTT_TOPIC_NAME, index))
             .await?

@@ -4,16 +4,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_protocol_admin::links::{
-    AddLink, DescribeLinks, LinkStatus, PartitionLinkStatus, RemoveLink, SkipLinkRecord,
+    AddLink, CompareLink, Comparison, DescribeLinks, LinkStatus, PartitionLinkStatus, RemoveLink,
+    SkipLinkRecord, SkipLinkRecords,
 };
 use highwater_protocol_peer::Request;
 use highwater_testbed::ClientError;
-use highwater_types::{LinkDefinition, LinkDirection, LinkLogin, LinkSasl, NamePatterns, Offset};
+use highwater_types::{
+    LinkDefinition, LinkDirection, LinkLogin, LinkSasl, NamePatterns, Offset, PullStop,
+};
 
 use super::pair::{LINK, Pair, ledger_of, metadata_of, persist};
 use super::plan::{BATCH_BYTES_MAX, Login, USER};
-use super::topics::{ORDERS, key_of, partition_count, prefix_of};
-use super::{groups, ledger};
+use super::topics::{ORDERS, TABLE, key_of, partition_count, prefix_of};
+use super::{groups, ledger, steps};
 use crate::client::private_api;
 use crate::cluster::process::{PORT, SASL_PORT};
 use crate::exec;
@@ -88,7 +91,7 @@ pub(super) fn definition(pair: &Pair, run: &Rc<Run>, version: u8) -> LinkDefinit
         password: USER.password(0).as_str().into(),
     });
     let topics = if plan.all_topics {
-        "*,!t0"
+        "*,!t0,mqtt.*"
     } else {
         "orders,short,ta*,late*,t1*,mqtt.*"
     };
@@ -128,6 +131,24 @@ pub(super) async fn status(run: &Run) -> Result<LinkStatus, ClientError> {
         .await?
         .pop()
         .ok_or(ClientError::NoLeader)
+}
+
+/// Follows the advice for a mirror that may lack tombstones. With the default options, the link itself
+/// copies it again.
+pub(super) async fn delete_outdated_table(pair: &Pair) -> Result<(), Failure> {
+    let key = key_of(&pair.here, (TABLE, 0));
+    let stop = key.and_then(|key| ledger_of(&pair.here).progress.get(&key)?.stop);
+    if stop == Some(PullStop::MissedTombstones) && !pair.plan.follows_source_retention() {
+        steps::delete_topic(&pair.here, TABLE).await?;
+    }
+    Ok(())
+}
+
+/// What `link status` and `link promote` show of the source.
+pub(super) async fn compare(run: &Run) -> Result<Comparison, Failure> {
+    let name = LINK.to_owned();
+    let request = CompareLink { name };
+    persist(run, NAME, async || call(run, &request).await).await
 }
 
 /// Skips each record that the link reports as rejected, during the faults.
@@ -196,7 +217,11 @@ pub(super) async fn skip(
         partition: index,
         offset,
     };
-    if call(run, &request).await.is_ok() {
+    let result = match run.plan.seed % 2 {
+        0 => call(run, &request).await,
+        _ => call(run, &SkipLinkRecords(request)).await,
+    };
+    if result.is_ok() {
         pair.mark("workload.link-record-skipped");
     }
     Ok(())

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::MetadataState;
+use highwater_protocol_admin::links::Comparison;
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::ledger::Ledger;
 use super::plan::{LinkKind, LinksPlan};
+use super::share::ShareGroup;
 use crate::client::retry::retry_requests;
 use crate::exec;
 use crate::history::Failure;
@@ -38,6 +40,10 @@ pub(super) struct State {
     pub client_count: Cell<usize>,
     /// The generation and the id of the moving group's member at the source.
     pub member: RefCell<Option<(i32, StrBytes)>>,
+    /// What the source has last acknowledged of the share group.
+    pub share_group: RefCell<ShareGroup>,
+    /// What the operator was shown before the promotion.
+    pub comparison: RefCell<Option<Comparison>>,
     pub is_promoted: Cell<bool>,
     /// The number of values that were written, which makes each unique.
     pub value_count: Cell<u64>,

@@ -168,6 +168,15 @@ impl LinksPlan {
         self.direction == LinkKind::Pull
     }
 
+    pub(super) fn follows_source_retention(&self) -> bool {
+        self.follows_settings && self.follows_deletions
+    }
+
+    /// Whether the source of a pull link has retained messages whose records it has deleted.
+    pub(super) fn has_old_retained(&self, seed: u64) -> bool {
+        self.mqtt && self.is_pull() && seed % 4 < 2
+    }
+
     pub(super) fn has_step(&self, wanted: LinkStep) -> bool {
         self.steps.iter().any(|(_, step)| *step == wanted)
     }
@@ -395,7 +404,7 @@ impl WorkloadPlan for LinksPlan {
             .extend(self.login.map(|_| Protocol::Kafka));
         setup.compacted_topics.push(TABLE);
         setup.shortened_topics.push(SHORT);
-        if plan.has_small_volume() {
+        if plan.has_small_volume() || self.mqtt && self.is_pull() {
             setup.shortened_topics.push(crate::history::MQTT_TOPIC_NAME);
         }
         setup.copies_garbage = self.is_pull() && self.garbles();

@@ -11,7 +11,7 @@ use super::pair::{LINK, Pair, metadata_of, rng_of};
 use super::plan::Obstacle;
 use super::topics::ORDERS;
 use super::writers::Writer;
-use super::{groups, ledger};
+use super::{groups, ledger, operator};
 use crate::client::private_api;
 use crate::client::retry::retry;
 use crate::exec;
@@ -50,6 +50,9 @@ async fn migrate(pair: &Pair, obstacle: Obstacle) -> Result<(), Failure> {
     }
     pair.here
         .log(NAME, format!("the only obstacle will be: {obstacle:?}"));
+    // Any attempt may succeed once its obstacle is gone.
+    let comparison = operator::compare(&pair.here).await?;
+    pair.state().comparison.replace(Some(comparison));
     let mut writer = Writer::new(pair, &pair.other, NAME);
     match obstacle {
         Obstacle::Member => {
@@ -127,6 +130,7 @@ async fn promote(pair: &Pair, rng: &mut SimRng) -> Result<(), Failure> {
         &pair.here,
         pair.here.plan.safety + Duration::from_secs(120),
         async || {
+            operator::delete_outdated_table(pair).await?;
             let result = attempt(pair, rng).await;
             if !is_linked(pair) {
                 return Ok(());

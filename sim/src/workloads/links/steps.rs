@@ -183,7 +183,9 @@ async fn change(
         }
         LinkStep::CreateTopic => topics::create(pair, source, LATE).await,
         LinkStep::DeleteTopic => delete_topic(source, LATE).await,
-        LinkStep::DeleteRecords if !topics::shares_topics(pair) => delete_records(source).await,
+        LinkStep::DeleteRecords if !topics::shares_topics(pair) => {
+            delete_records(source, (SHORT, 0)).await
+        }
         LinkStep::ChangeSetting => {
             let (mut client, (key, first)) = (DirectClient::new(source, NAME), CHANGED_SETTING);
             persist(source, NAME, async || {
@@ -278,18 +280,21 @@ pub(super) async fn delete_topic(run: &Rc<Run>, name: &str) -> Result<(), Failur
     .await
 }
 
-async fn delete_records(run: &Rc<Run>) -> Result<(), Failure> {
-    let end = key_of(run, (SHORT, 0)).and_then(|key| Some(ledger_of(run).logs.get(&key)?.end));
-    let part = DeleteRecordsPartition::default().with_offset(end.unwrap_or(0));
+/// Deletes the records of `partition` that the ledger has.
+pub(super) async fn delete_records(run: &Rc<Run>, partition: (&str, i32)) -> Result<(), Failure> {
+    let end = key_of(run, partition).and_then(|key| Some(ledger_of(run).logs.get(&key)?.end));
+    let part = DeleteRecordsPartition::default()
+        .with_partition_index(partition.1)
+        .with_offset(end.unwrap_or(0));
     let topic = DeleteRecordsTopic::default()
-        .with_name(wire::topic(SHORT))
+        .with_name(wire::topic(partition.0))
         .with_partitions(vec![part]);
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(2_000);
     let mut client = DirectClient::new(run, NAME);
     persist(run, NAME, async || -> Result<(), ClientError> {
-        let leader = client.leader((SHORT, 0))?.0;
+        let leader = client.leader(partition)?.0;
         let response = client.route.call(leader, 2, &request).await?;
         let parts = response.topics.iter().flat_map(|topic| &topic.partitions);
         client.succeeded(wire::only("DeleteRecords", parts)?.error_code)

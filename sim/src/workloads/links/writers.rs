@@ -297,8 +297,11 @@ impl Writer {
         let id = count.get().to_string();
         let value = format!("{id} {}", "x".repeat(pick(rng, 0, 120) as usize));
         let timestamp = EPOCH_MS + exec::now().as_millis() as i64 - pick(rng, 0, 50) as i64;
-        let key = format!("key{}", pick(rng, 0, 7));
-        let mut drawn = record(&key, (!chance(rng, 100)).then_some(&value), timestamp);
+        // The keys of the table change with time, so that a deleted one stays deleted.
+        let first = if topic == TABLE { count.get() / 40 } else { 0 };
+        let value = (!chance(rng, 100)).then_some(value.as_str());
+        let key = format!("key{}", pick(rng, value.map_or(0, |_| first), first + 7));
+        let mut drawn = record(&key, value, timestamp);
         drawn.key = drawn.key.filter(|_| topic == TABLE || chance(rng, 750));
         drawn.headers.push(("id".to_owned(), Some(id.into())));
         drawn

@@ -136,10 +136,7 @@ impl Backup {
 
     /// Checks the offsets of the groups that consume records. Other clients commit arbitrary numbers.
     fn check_groups(&self, evidence: &CheckInput<'_>) -> Result<(), Failure> {
-        let offsets = BTreeMap::from_iter(
-            self.records_of(OFFSETS_TOPIC)
-                .filter_map(|it| committed_offset(&it)),
-        );
+        let offsets = self.group_offsets();
         let models = &evidence.history.of::<GroupsHistory>().partitions;
         for (key @ (group, partition), (offset, _)) in &offsets {
             let consumes =
@@ -165,6 +162,12 @@ impl Backup {
             (evidence.exemptions).excuses(Exemption::LateRequest, allowed == Allowed::Late);
         }
         Ok(())
+    }
+
+    /// The last commit of each group in each partition of the plan. A deleted offset is -1.
+    pub(super) fn group_offsets(&self) -> BTreeMap<(&str, TopicPartition), (i64, CommitId)> {
+        let records = self.records_of(OFFSETS_TOPIC);
+        records.filter_map(|it| committed_offset(&it)).collect()
     }
 
     fn records_of(&self, topic: &str) -> impl Iterator<Item = FrameView<'_>> {

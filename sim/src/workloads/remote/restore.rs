@@ -4,16 +4,21 @@
 
 use std::time::Duration;
 
+use highwater_metadata::state::RETAINED_TOPIC;
 use highwater_protocol_mqtt::{Connect, Packet, Properties, Version};
 use highwater_recovery::{RestoreOptions, restore};
 use highwater_runtime::task::timeout;
 use highwater_testbed::{KafkaClient, MqttClient, NodeConfig, TestBroker, TestRuntime};
-use highwater_types::{ClusterLevel, LevelRange};
-use kafka_protocol::messages::{ApiKey, FetchResponse};
+use highwater_types::{ClusterLevel, LevelRange, StateKind};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::{ApiKey, FetchResponse, OffsetFetchRequest, OffsetFetchResponse};
 
+use super::restored_metadata;
 use crate::client::records::decode_batches;
-use crate::client::request::{FetchPosition, fetch_request};
-use crate::history::{Failure, ReadRecord, TopicPartition};
+use crate::client::request::fetch_topic;
+use crate::client::wire;
+use crate::cluster::{OFFSETS_TOPIC, SESSIONS_TOPIC};
+use crate::history::{Failure, ReadRecord};
 use crate::plan::release;
 use crate::plan::store::URL;
 use crate::run::backup::{Backup, PartitionCopy};
@@ -25,6 +30,7 @@ use crate::workloads::upgrade::known_level;
 
 const COMPLETES: &str = "restore progress: a listed backup is restored, and a broker serves it";
 const RECORDS: &str = "restore: consumers get exactly the committed records of the backup";
+const OFFSETS: &str = "restore: groups continue at the offsets of the backup";
 const PUBLISHES: &str = "restore: the new QoS 2 messages of a stored session are stored";
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -78,51 +84,8 @@ async fn serve(
         ("mqtt.sessions.topic.num.partitions", "2"),
     ];
     let broker = TestBroker::start(machine, NodeConfig::single_node(&settings)).await;
-    for (partition, copy) in evidence
-        .plan
-        .partitions()
-        .filter_map(|it| Some((it, backup.copy_of(it)?)))
-    {
-        let (start, mut read) = consume(&broker, partition, copy).await;
-        let (topic, (expected, open)) = (evidence.plan.topic(partition), copy.records());
-        if start != copy.offsets().start && topic.retention_ms.or(topic.retention_bytes).is_none() {
-            return Err(backup.failure(
-                RECORDS,
-                format!(
-                    "{partition} starts at {start}, but the backup has {:?}",
-                    copy.offsets()
-                ),
-            ));
-        }
-        // The tier knows the outcomes of its transactions without their markers.
-        read.retain(|it| {
-            it.offset < copy.offsets().end
-                && !(it.offset < copy.copy.tiered.end.wire() && open.contains_key(&it.offset))
-        });
-        let read = read.iter().map(|it| {
-            Some((
-                it.offset,
-                it.key.as_deref(),
-                it.value.as_deref(),
-                it.timestamp,
-            ))
-        });
-        let expected = expected
-            .range(start..)
-            .map(|(offset, it)| Some((*offset, it.key, it.value, it.timestamp)));
-        if let Some((read, expected)) = read
-            .chain([None])
-            .zip(expected.chain([None]))
-            .find(|(one, other)| one != other)
-        {
-            let [read, expected] = [read, expected].map(|it| it.map(|it| it.0));
-            return Err(backup.failure(
-                RECORDS,
-                format!(
-                    "{partition}: the record at {read:?} differs from the backup's at {expected:?}"
-                ),
-            ));
-        }
+    for kind in StateKind::ALL {
+        check_kind(&broker, evidence, backup, kind).await?;
     }
     for client in evidence
         .plan
@@ -139,12 +102,123 @@ async fn serve(
     Ok(())
 }
 
-/// Reads with `read_committed` to the end of `copy`. Returns the log start offset and the records.
-async fn consume(
+/// Compares the restored state of one `kind` with the original's. For the kinds that are in a log, the
+/// backup has been compared with the original, so it stands for it.
+async fn check_kind(
     broker: &TestBroker,
-    topic_partition: TopicPartition,
+    evidence: &CheckInput<'_>,
+    backup: &Backup,
+    kind: StateKind,
+) -> Result<(), Failure> {
+    let topic = match kind {
+        // Consumers with `read_committed` see the outcome of each transaction, and each tombstone.
+        StateKind::Transactions | StateKind::Deletions => return Ok(()),
+        StateKind::Records => {
+            for partition in evidence.plan.partitions() {
+                let topic = evidence.plan.topic(partition);
+                let may_expire = topic.retention_ms.or(topic.retention_bytes).is_some();
+                if let Some(copy) = backup.copy_of(partition) {
+                    check_records(broker, backup, copy, may_expire).await?;
+                }
+            }
+            return Ok(());
+        }
+        StateKind::GroupOffsets => return check_offsets(broker, backup).await,
+        StateKind::ShareGroups => OFFSETS_TOPIC,
+        StateKind::RetainedMessages => RETAINED_TOPIC,
+        StateKind::Sessions => SESSIONS_TOPIC,
+        StateKind::TopicSettings
+        | StateKind::GroupSettings
+        | StateKind::Users
+        | StateKind::Acls
+        | StateKind::Quotas
+        | StateKind::MappingRules
+        | StateKind::Bridges
+        | StateKind::Links
+        | StateKind::BrokerSettings => {
+            return restored_metadata::check(backup, &broker.metadata().state(), kind);
+        }
+    };
+    let id = backup.metadata.topic(topic).map(|topic| topic.id);
+    for copy in (backup.partitions.values()).filter(|copy| Some(copy.key.topic) == id) {
+        check_records(broker, backup, copy, false).await?;
+    }
+    Ok(())
+}
+
+async fn check_records(
+    broker: &TestBroker,
+    backup: &Backup,
     copy: &PartitionCopy,
-) -> (i64, Vec<ReadRecord>) {
+    may_expire: bool,
+) -> Result<(), Failure> {
+    let name = backup.metadata.partition_name(copy.key);
+    let ((start, mut read), (expected, open)) = (consume(broker, copy).await, copy.records());
+    if start != copy.offsets().start && !may_expire {
+        let what = format!(
+            "{name} starts at {start}, but the backup has {:?}",
+            copy.offsets()
+        );
+        return Err(backup.failure(RECORDS, what));
+    }
+    // The tier knows the outcomes of its transactions without their markers.
+    read.retain(|it| {
+        it.offset < copy.offsets().end
+            && !(it.offset < copy.copy.tiered.end.wire() && open.contains_key(&it.offset))
+    });
+    let read = (read.iter()).map(|it| {
+        Some((
+            it.offset,
+            it.key.as_deref(),
+            it.value.as_deref(),
+            it.timestamp,
+        ))
+    });
+    let expected = (expected.range(start..))
+        .map(|(offset, it)| Some((*offset, it.key, it.value, it.timestamp)));
+    let mut pairs = read.chain([None]).zip(expected.chain([None]));
+    if let Some((read, expected)) = pairs.find(|(one, other)| one != other) {
+        let [read, expected] = [read, expected].map(|it| it.map(|it| it.0));
+        let what =
+            format!("{name}: the record at {read:?} differs from the backup's at {expected:?}");
+        return Err(backup.failure(RECORDS, what));
+    }
+    Ok(())
+}
+
+/// Checks what the coordinators return. An offset beyond the end of its partition is lowered.
+async fn check_offsets(broker: &TestBroker, backup: &Backup) -> Result<(), Failure> {
+    let mut client = KafkaClient::connect(broker.machine(), &broker.kafka_address()).await;
+    for ((group, partition), (offset, _)) in backup.group_offsets() {
+        let Some(copy) = backup.copy_of(partition) else {
+            continue;
+        };
+        let topic = OffsetFetchRequestTopic::default()
+            .with_name(wire::topic(&partition.topic_name()))
+            .with_partition_indexes(vec![partition.partition]);
+        let request = OffsetFetchRequest::default()
+            .with_group_id(wire::text(group).into())
+            .with_topics(Some(vec![topic]));
+        let served = loop {
+            client.send(ApiKey::OffsetFetch, 6, &request).await;
+            let response: OffsetFetchResponse = client.receive(ApiKey::OffsetFetch, 6).await;
+            let mut parts = response.topics.iter().flat_map(|topic| &topic.partitions);
+            match parts.find(|part| response.error_code == 0 && part.error_code == 0) {
+                Some(part) => break part.committed_offset,
+                None => broker.machine().sleep(Duration::from_millis(100)).await,
+            }
+        };
+        if served != offset && served != offset.min(copy.offsets().end) {
+            let what =
+                format!("group {group} has {served} in {partition}, and the backup {offset}");
+            return Err(backup.failure(OFFSETS, what));
+        }
+    }
+    Ok(())
+}
+
+/// Reads with `read_committed` to the end of `copy`. Returns the log start offset and the records.
+async fn consume(broker: &TestBroker, copy: &PartitionCopy) -> (i64, Vec<ReadRecord>) {
     let mut client = KafkaClient::connect(broker.machine(), &broker.kafka_address()).await;
     let partition = broker
         .catalog()
@@ -163,15 +237,8 @@ async fn consume(
         if offset >= copy.offsets().end {
             return (start, records);
         }
-        let request = fetch_request(
-            &[FetchPosition {
-                topic_partition,
-                offset,
-                epoch: -1,
-            }],
-            1 << 20,
-            500,
-        );
+        let mut request = fetch_topic(&partition.name().topic, offset, 1 << 20, 500);
+        request.topics[0].partitions[0].partition = copy.key.partition as i32;
         client
             .send(
                 ApiKey::Fetch,

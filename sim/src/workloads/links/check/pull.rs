@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::Topic;
 use highwater_testbed::ClientError;
-use highwater_types::TopicIdPartition;
+use highwater_types::{StateKind, TopicIdPartition};
 
 use super::{FOLLOW_LIMIT, count_judged};
 use crate::client::direct::DirectClient;
@@ -17,7 +17,7 @@ use crate::workloads::links::topics::{
     CHANGED_SETTING, Consumed, ORDERS, SHORT, TABLE, consume, leader_of,
 };
 use crate::workloads::links::writers::{LOCAL_KEY, write_locally};
-use crate::workloads::links::{groups, mqtt, operator};
+use crate::workloads::links::{groups, mqtt, omitted, operator, share};
 
 const INTEGRITY: &str =
     "mirrored records: each is the committed record that the source has at its offset";
@@ -41,20 +41,10 @@ pub(super) async fn check(pair: &Pair) -> Result<(), Failure> {
     } else {
         FOLLOW_LIMIT
     };
-    if let Some(what) = exec::wait(limit, || find_difference(pair).err()).await {
-        return Err(Failure::liveness(FOLLOWS, what));
-    }
-    for topic in metadata_of(&pair.here)
-        .topics()
-        .filter(|topic| is_selected(pair, topic))
-    {
-        for index in 0..topic.partitions.len() as u32 {
-            check_partition(pair, topic, index).await?;
-        }
-    }
-    groups::check_offsets(pair, limit).await?;
-    if pair.plan.mqtt {
-        mqtt::check_subscribers(pair).await?;
+    // The records of a topic can be compared only once it exists.
+    check_kind(pair, StateKind::TopicSettings, limit).await?;
+    for kind in StateKind::ALL {
+        check_kind(pair, kind, limit).await?;
     }
     if is_promoted {
         let client = DirectClient::new(&pair.here, "intruder");
@@ -66,6 +56,62 @@ pub(super) async fn check(pair: &Pair) -> Result<(), Failure> {
             },
         )
         .await?;
+    }
+    Ok(())
+}
+
+/// Checks that the mirror has the source's state of one `kind` within `limit`, or says that it has not.
+async fn check_kind(pair: &Pair, kind: StateKind, limit: Duration) -> Result<(), Failure> {
+    match kind {
+        StateKind::Records => {
+            let state = metadata_of(&pair.here);
+            for topic in state.topics().filter(|topic| is_selected(pair, topic)) {
+                for index in 0..topic.partitions.len() as u32 {
+                    check_partition(pair, topic, index).await?;
+                }
+            }
+            Ok(())
+        }
+        // The check of the records finds an aborted one that is copied, and a committed one that is not.
+        StateKind::Transactions => Ok(()),
+        StateKind::Deletions => check_keys(pair).await,
+        StateKind::TopicSettings => {
+            let what = exec::wait(limit, || find_difference(pair).err()).await;
+            what.map_or(Ok(()), |what| Err(Failure::liveness(FOLLOWS, what)))
+        }
+        StateKind::GroupOffsets => groups::check_offsets(pair, limit).await,
+        StateKind::GroupSettings => share::check_settings(pair, limit).await,
+        StateKind::ShareGroups => share::check_starts(pair, limit).await,
+        StateKind::RetainedMessages if pair.plan.mqtt => mqtt::check_subscribers(pair).await,
+        StateKind::RetainedMessages => Ok(()),
+        StateKind::Sessions
+        | StateKind::Users
+        | StateKind::Acls
+        | StateKind::Quotas
+        | StateKind::MappingRules
+        | StateKind::Bridges
+        | StateKind::Links
+        | StateKind::BrokerSettings => omitted::check(pair, kind).await,
+    }
+}
+
+/// Checks that the compacted topic has no key that the source has deleted.
+async fn check_keys(pair: &Pair) -> Result<(), Failure> {
+    let records = consume(&pair.here, (TABLE, 0)).await?.records;
+    let newest = BTreeMap::from_iter(records.iter().map(|record| (&record.key, record)));
+    ledger::update(pair);
+    let source = ledger_of(&pair.other);
+    let logs = source.logs.values().filter(|log| log.topic == TABLE);
+    let committed = logs.flat_map(CommittedLog::committed).map(|it| &it.record);
+    for tombstone in committed.filter(|record| record.value.is_none()) {
+        if let Some(kept) = newest.get(&tombstone.key)
+            && kept.offset < tombstone.offset
+            && kept.value.is_some()
+        {
+            let property = "mirrored deletions: a key that the source has deleted is deleted here";
+            let what = format!("{TABLE}-0 keeps {kept}, despite {tombstone}");
+            return Err(Failure::safety(property, what));
+        }
     }
     Ok(())
 }
@@ -270,9 +316,8 @@ impl<'a> Mirrored<'a> {
             );
             return Err(Failure::safety(COMPLETE, what));
         }
-        let has_own_retention = !plan.follows_settings
-            || !plan.follows_deletions
-            || self.pair.state().is_promoted.get();
+        let has_own_retention =
+            !plan.follows_source_retention() || self.pair.state().is_promoted.get();
         let start_max = match (
             source.topic == SHORT && plan.retention.is_some() && has_own_retention,
             plan.follows_deletions,

@@ -1,6 +1,6 @@
 //! A mirrored partition stops if, and only if, its source has lost records that it has copied.
 
-use highwater_types::{PullStop, TopicIdPartition};
+use highwater_types::{PullStop, TopicId, TopicIdPartition};
 
 use super::pull::Mirrored;
 use super::{CATCH_UP_LIMIT, await_health, catch_up};
@@ -8,10 +8,10 @@ use crate::client::retry::retry;
 use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::plan::LOSSY_PARTITION;
-use crate::workloads::links::ledger;
 use crate::workloads::links::pair::{Pair, ledger_of, metadata_of};
 use crate::workloads::links::steps::delete_topic;
-use crate::workloads::links::topics::consume;
+use crate::workloads::links::topics::{TABLE, consume};
+use crate::workloads::links::{ledger, operator};
 
 const STOPS: &str =
     "mirror divergence: a partition stops when its source is truncated or created again";
@@ -24,6 +24,10 @@ pub(super) async fn check_and_repair(pair: &Pair) -> Result<(), Failure> {
     let mirrors = ledger_of(&pair.here).mirrors.clone();
     let mut stale = Vec::new();
     for (id, source_id) in mirrors {
+        // `await_new_copies` waits for it, and `pull::check` compares the new copy.
+        if is_outdated(pair, id) {
+            continue;
+        }
         let topic = state.topic_by_id(id).ok_or_else(|| {
             let property = "mirrored topics: deleting a topic at the source deletes nothing here";
             Failure::safety(property, "a mirrored topic is gone".to_owned())
@@ -84,6 +88,17 @@ pub(super) async fn check_and_repair(pair: &Pair) -> Result<(), Failure> {
     .await
 }
 
+/// Whether the mirrored topic `id` is the compacted one, and has stopped because it may lack tombstones.
+fn is_outdated(pair: &Pair, id: TopicId) -> bool {
+    let key = TopicIdPartition::new(id, 0);
+    let stop = stop_of(pair, key);
+    let is_table = (ledger_of(&pair.here).logs.get(&key)).is_some_and(|log| log.topic == TABLE);
+    // The ledger may have missed the stop.
+    let is_replaced = metadata_of(&pair.here).topic_by_id(id).is_none()
+        && pair.here.marks.count("link.topic-copied-again") > 0;
+    is_table && (stop == Some(PullStop::MissedTombstones) || is_replaced)
+}
+
 /// Whether the mirror of [`LOSSY_PARTITION`] has a record that the source no longer has.
 ///
 /// # Errors
@@ -126,6 +141,7 @@ async fn await_stop(pair: &Pair, key: TopicIdPartition, name: &str) -> Result<Pu
 /// The status may still show the deleted topic.
 async fn await_new_copies(pair: &Pair) -> Result<(), Failure> {
     let statuses = catch_up(pair).await?;
+    operator::delete_outdated_table(pair).await?;
     let mut partitions = statuses.iter().flat_map(|status| status.partitions());
     match partitions.find(|partition| {
         partition
