@@ -21,6 +21,7 @@ use crate::dialer::HostDialer;
 use crate::http::Http;
 use crate::listeners::{ListenerPlan, Socket};
 use crate::members::Members;
+use crate::secured::Protection;
 use crate::{NodeError, NodeInfo, ReloadTrigger, retention_settings, serve, start_error};
 
 /// How long a new node waits to become a voter. A non-voter also serves clients, but the quorum
@@ -85,6 +86,8 @@ impl Instance {
         dir: &str,
     ) -> Result<(Self, NodeInfo), NodeError> {
         retention_settings::check(runtime.disk(), &plan.settings, dir)?;
+        let protection = Protection::of(&plan.settings, plan.listeners.requires_logins());
+        protection.check(runtime.disk(), &plan.settings, dir)?;
         // Bind before recovery, so that a port in use is reported before the directory is modified.
         let (mut listeners, mut bound) = plan.listeners.bind(false).await?;
         let mut http = Http::start(&plan.listeners, &plan.settings, runtime, &mut bound).await?;
@@ -113,6 +116,7 @@ impl Instance {
         };
         let (server, report) = started.map_err(|error| start_error::startup_failed(&error, dir))?;
         retention_settings::store(runtime, &plan.settings).await;
+        protection.store(runtime).await;
         let files_dir = server.broker().settings().mqtt_bridge_files_dir.clone();
         let dialer = Arc::new(HostDialer { files_dir });
         server.set_bridge_dialer(dialer.clone());

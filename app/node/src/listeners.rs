@@ -167,6 +167,12 @@ impl ListenerPlan {
             .any(|it| it.authenticates() || it.security.has_sasl())
     }
 
+    /// Whether no Kafka or MQTT client is served without a login.
+    pub(crate) fn requires_logins(&self) -> bool {
+        let mut all = self.listeners.iter().chain(&self.defaults);
+        all.all(|it| it.protocol == Protocol::Http || it.authenticates())
+    }
+
     /// Whether any listener serves HTTP.
     pub(crate) fn has_http(&self) -> bool {
         let mut all = self.listeners.iter().chain(&self.defaults);

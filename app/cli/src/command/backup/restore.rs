@@ -87,6 +87,10 @@ pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
         message: format!("{error} Nothing was restored."),
         ..error.into()
     })?;
+    // A drill and a salvage backup are read with a temporary broker.
+    if !args.drill && restored.backup.id < highwater_tools::backup::FIRST_SALVAGE_ID {
+        highwater_node::mark_secured(&args.data_dir, &restored.metadata)?;
+    }
     let Restored {
         cluster_id,
         source_cluster_id,
@@ -197,8 +201,8 @@ fn print_notes(args: &RestoreArgs, options: &RestoreOptions, restored: &Restored
          again. Repeat those changes before clients can connect.",
     );
     output::note(&format!(
-        "Start the broker with: highwater start --data-dir {} --node-id {}\n\
-         Add --config with the original settings file: a backup does not have its listeners, \
+        "Start the broker with: highwater start --data-dir {} --node-id {} --config FILE\n\
+         FILE is the original settings file, if there was one: a backup does not have its listeners, \
          security and retention settings.\n\
          Each partition has one replica. The original replication factors return as brokers join: \
          see `highwater cluster status`.\n\
