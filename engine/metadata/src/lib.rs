@@ -30,7 +30,7 @@ pub use highwater_quorum::OpenError as ReadStateError;
 pub use leader_transfers::{CATCH_UP_TIMEOUT, LeaderPreparer, LeaderTransfers};
 pub use metadata::{
     Applied, CommitError, ConfigsChange, LossesUnsupported, Metadata, MetadataOptions, OpenError,
-    Recovery, StaleLogin, bootstrap_raft_log,
+    Recovery, UserChangeError, bootstrap_raft_log,
 };
 pub use settings::{BrokerSettings, SettingsLimits, StaticSettings, TopicSettings};
 pub use state::{BrokerState, MetadataRecord, MetadataState, NewTopic, PartitionState, Topic};

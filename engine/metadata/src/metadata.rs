@@ -40,7 +40,7 @@ mod tests;
 mod topics;
 
 pub use reader_losses::LossesUnsupported;
-pub use security::StaleLogin;
+pub use security::UserChangeError;
 
 pub use open::{MetadataOptions, OpenError, Recovery, bootstrap_raft_log};
 pub use topics::ConfigsChange;
@@ -94,6 +94,12 @@ pub enum CommitError<E> {
         "no majority of the cluster confirmed the change in time: it may or may not take effect"
     )]
     Undecided,
+    /// A leader was to be replaced, and its followers lack records; nothing changed. Retry.
+    #[error(
+        "the followers of a partition did not catch up in time, so nothing was changed: its new leader \
+         would have lost acknowledged records"
+    )]
+    FollowersBehind,
 }
 
 /// A broker's handle to the cluster metadata. Clones share the same state.
@@ -155,6 +161,8 @@ struct RunOptions {
     /// The broker whose session the command changes. Its lease or a failover depends on the command, which
     /// therefore waits for leaders only for a quarter of the session timeout.
     session: Option<BrokerId>,
+    /// Whether it only follows an operator's wish, so that it fails if a leader cannot be prepared.
+    is_optional: bool,
 }
 
 impl Default for RunOptions {
@@ -163,6 +171,7 @@ impl Default for RunOptions {
             limit: Some(COMMIT_LIMIT),
             validate_only: false,
             session: None,
+            is_optional: false,
         }
     }
 }
@@ -260,7 +269,8 @@ impl Metadata {
             .response)
     }
 
-    /// Like [`Metadata::run`], and also returns the records. With `validate_only` they are discarded.
+    /// Like [`Metadata::run`], and for an operator's request. It also returns the records, which are discarded with
+    /// `validate_only`.
     fn run_or_validate<T, E>(
         &self,
         command: impl FnMut(&mut Draft<'_>) -> Result<T, E>,
@@ -268,6 +278,7 @@ impl Metadata {
     ) -> impl Future<Output = Result<Completed<T>, CommitError<E>>> {
         let options = RunOptions {
             validate_only,
+            is_optional: true,
             ..RunOptions::default()
         };
         self.run_with(options, command)
@@ -386,6 +397,9 @@ impl Metadata {
                     let until = || runtime.mono() + self.transfer_timeout(options);
                     let until = *prepare_until.get_or_insert_with(until);
                     prepared = self.prepare(&transfers, until).await.then_some(transfers);
+                    if prepared.is_none() && options.is_optional {
+                        return Err(CommitError::FollowersBehind);
+                    }
                 }
                 Blocker::NoController(event) => {
                     let remaining = deadline.saturating_sub(runtime.mono());

@@ -59,7 +59,7 @@ impl Metadata {
         let deferred = Vec::from_iter(deferred.map(|(change, _)| change.clone()));
         let mut later = Vec::new().into_iter();
         if !deferred.is_empty() {
-            later = self.run_each(&deferred, decide).await?.into_iter();
+            later = self.run_each(&deferred, false, decide).await?.into_iter();
         }
         let results = results
             .into_iter()
@@ -79,7 +79,7 @@ impl Metadata {
         incarnation: u64,
         reports: &[LogEndReport],
     ) -> Result<u64, CommitError<Infallible>> {
-        self.run_each(reports, |state, report, context| {
+        self.run_each(reports, false, |state, report, context| {
             Ok::<_, Infallible>(state.record_log_end(broker, incarnation, report, context))
         })
         .await?;
@@ -96,7 +96,7 @@ impl Metadata {
         sender: BrokerId,
         reports: &[SealedReport],
     ) -> Result<PerItem<AlterIsrError>, CommitError<Infallible>> {
-        self.run_each(reports, |state, report, _| {
+        self.run_each(reports, false, |state, report, _| {
             state.record_sealed(sender, report)
         })
         .await
@@ -110,7 +110,7 @@ impl Metadata {
         &self,
         requests: &[ElectionRequest],
     ) -> Result<PerItem<ElectError>, CommitError<Infallible>> {
-        self.run_each(requests, |state, request, context| {
+        self.run_each(requests, true, |state, request, context| {
             state.elect(*request, context).map(Some)
         })
         .await
@@ -125,7 +125,7 @@ impl Metadata {
         &self,
         requests: &[Reassignment],
     ) -> Result<PerItem<ReassignError>, CommitError<Infallible>> {
-        self.run_each(requests, |state, request, context| {
+        self.run_each(requests, true, |state, request, context| {
             let change = state.reassign(request, context)?;
             let end = state.override_target(request.partition, change.as_ref());
             Ok(change.into_iter().chain(end))
@@ -163,6 +163,7 @@ impl Metadata {
     async fn run_each<C, R: IntoIterator<Item = MetadataRecord>, E>(
         &self,
         requests: &[C],
+        is_optional: bool,
         decide: impl Fn(&MetadataState, &C, &ElectionContext<'_>) -> Result<R, E>,
     ) -> Result<PerItem<E>, CommitError<Infallible>> {
         let command = |draft: &mut Draft<'_>| {
@@ -174,7 +175,11 @@ impl Metadata {
             }
             Ok(responses)
         };
-        self.run(command).await
+        let options = super::RunOptions {
+            is_optional,
+            ..super::RunOptions::default()
+        };
+        Ok(self.run_with(options, command).await?.response)
     }
 
     fn add_decisions(

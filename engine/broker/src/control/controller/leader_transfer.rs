@@ -1,8 +1,8 @@
 //! Planned changes of partition leaders: shutdowns, drains, elections and reassignments.
 //!
 //! The controller deposes a healthy leader only after that leader has stopped accepting acks=1
-//! batches, the ISR has the earlier ones, and its push links have stored their progress. The transfer
-//! itself is not stored: after a timeout or a crash, the change is an ordinary failover, which may lose
+//! batches, the ISR has the earlier ones, and its push links have stored their progress. After a
+//! timeout, an operator's request fails. Any other change is then an ordinary failover, which may lose
 //! acks=1 records.
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -98,9 +98,9 @@ impl TransferPreparer {
             let leaders = Vec::from_iter(transfers.keys().map(|id| id.0));
             warn!(
                 runtime,
-                "moving leaderships from brokers {leaders:?} without waiting longer for their \
-                 followers and links: the latest acks=1 records may be lost, and push links may repeat \
-                 records"
+                "the followers and links of brokers {leaders:?} are not ready for new leaders. An operator's \
+                 request fails; any other change may lose the latest acks=1 records, and make push links \
+                 repeat records"
             );
         }
         is_ready
