@@ -182,6 +182,12 @@ impl Credential {
         self.iterations
     }
 
+    /// The salt, which a SCRAM login shows to anyone.
+    #[must_use]
+    pub fn salt(&self) -> &[u8] {
+        &self.salt
+    }
+
     /// Whether this is the credential for `password`. Takes milliseconds.
     #[must_use]
     pub fn matches(&self, password: &[u8]) -> bool {

@@ -2,6 +2,12 @@
 
 use std::fmt::Write;
 
+/// Whether `name` starts or ends with white space, so that it looks like another name.
+#[must_use]
+pub fn is_padded(name: &str) -> bool {
+    name.trim().len() < name.len()
+}
+
 /// Escapes the characters with which a client could control the terminal, forge a line or reorder
 /// one, except for those in `kept`. The escapes are also valid in a JSON string.
 #[must_use]

@@ -53,7 +53,7 @@ pub use compaction::{CleanOffsets, CompactionState};
 pub use deletion_inputs::{DeletionInputs, majority_limit};
 pub use disk_problem::DiskProblem;
 pub use endpoint::Endpoint;
-pub use escape::escaped;
+pub use escape::{escaped, is_padded};
 pub use fair_usage::{FairUsage, LimitExceeded, Resource};
 pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};
 pub use ids::{

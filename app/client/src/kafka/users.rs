@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use highwater_protocol_admin::GRACE_PERIOD_TAG;
+use highwater_protocol_admin::{GRACE_PERIOD_TAG, PRESENT_SALT_TAG};
 use highwater_sasl::{Credential, ImportedHash, ScramHash};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
+use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
 };
@@ -45,7 +46,7 @@ impl Client {
     }
 
     /// Sets the password of `user` for all mechanisms at once. Only salted passwords are sent. The
-    /// user's connections are closed after `grace_ms`.
+    /// user's connections are closed after `grace_ms`, unless it has that password already.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -56,7 +57,13 @@ impl Client {
         iterations: u16,
         grace_ms: u64,
     ) -> Result<(), ClientError> {
+        let present = self.salts(user)?;
         let upsertions = ScramHash::ALL.map(|hash| {
+            let with_present = present.get(&(hash as i8)).map(|salt| {
+                let salted =
+                    hash.salted_password(password.expose().as_bytes(), salt, iterations.into());
+                (PRESENT_SALT_TAG, salted.into())
+            });
             let salt: [u8; Credential::SALT_LEN] = random_bytes();
             let salted =
                 hash.salted_password(password.expose().as_bytes(), &salt, iterations.into());
@@ -66,6 +73,7 @@ impl Client {
                 .with_iterations(iterations.into())
                 .with_salt(salt.to_vec().into())
                 .with_salted_password(salted.into())
+                .with_unknown_tagged_fields(with_present.into_iter().collect())
         });
         let request = atomic_request(grace_ms).with_upsertions(upsertions.into());
         self.alter_user(&request, &format!("set the password of {user:?}"))
@@ -101,6 +109,21 @@ impl Client {
         });
         let request = atomic_request(0).with_deletions(deletions.into());
         self.alter_user(&request, &format!("delete user {user:?}"))
+    }
+
+    /// The salt of each credential of `user`, by its mechanism's code. A response with an error has none.
+    fn salts(&mut self, user: &str) -> Result<BTreeMap<i8, bytes::Bytes>, ClientError> {
+        let name = UserName::default().with_name(StrBytes::from_string(user.to_owned()));
+        let request = DescribeUserScramCredentialsRequest::default().with_users(Some(vec![name]));
+        let results = self.call(&request, DESCRIBE_MAX)?.results;
+        let infos = results.into_iter().flat_map(|it| it.credential_infos);
+        let salts = infos.filter_map(|mut it| {
+            Some((
+                it.mechanism,
+                it.unknown_tagged_fields.remove(&PRESENT_SALT_TAG)?,
+            ))
+        });
+        Ok(salts.collect())
     }
 
     fn alter_user(

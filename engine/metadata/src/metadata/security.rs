@@ -12,13 +12,21 @@ use crate::state::MetadataRecord;
 use crate::state_machine::Draft;
 use crate::{CredentialChange, CredentialStatus, MetadataState};
 
-/// The client's password was changed or deleted after its login.
+/// Why a client may not change users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "this connection logged in with a password that has been changed, so it cannot change \
-     users; log in again with the current password"
-)]
-pub struct StaleLogin;
+pub enum UserChangeError {
+    /// Its password was changed or deleted after its login.
+    #[error(
+        "this connection logged in with a password that has been changed, so it cannot change \
+         users; log in again with the current password"
+    )]
+    StaleLogin,
+    /// No super user could log in afterwards.
+    #[error(
+        "this is the last super user with a password; first give one to another user of super.users"
+    )]
+    LastSuperUser,
+}
 
 impl Metadata {
     /// Adds those of `acls` that do not exist. Each must have passed [`Acl::check`], and the cluster
@@ -81,7 +89,7 @@ impl Metadata {
         changes: &[CredentialChange],
         grace_ms: u64,
         caller: &Identity,
-    ) -> Result<Vec<bool>, CommitError<StaleLogin>> {
+    ) -> Result<Vec<bool>, CommitError<UserChangeError>> {
         let now_ms = self.shared.runtime.wall_ms();
         let end_ms = now_ms.saturating_add_unsigned(grace_ms);
         let mut rotated: BTreeSet<_> = changes
@@ -92,14 +100,26 @@ impl Metadata {
         for deletion in changes.iter().filter(|change| change.credential.is_none()) {
             rotated.remove(&deletion.user);
         }
-        let initial = self.broker_settings().security.initial_users;
+        let security = self.broker_settings().security;
+        let initial = security.initial_users;
+        let has_super_user = |state: &MetadataState| {
+            let mut names = security
+                .super_users
+                .iter()
+                .filter_map(|it| it.strip_prefix("User:"));
+            names.any(|name| state.users().unwrap_or(&initial).contains(name))
+        };
+        // A super user with a certificate or a token keeps its rights.
+        let needs_super_user =
+            security.has_authorizer && !(caller.is_exempt && caller.credential.is_none());
         let record = |change| MetadataRecord::CredentialChanged { change };
         let command = |draft: &mut Draft<'_>| {
             let state = draft.state();
             if status(state, caller.user(), caller.credential, now_ms) != CredentialStatus::Current
             {
-                return Err(StaleLogin);
+                return Err(UserChangeError::StaleLogin);
             }
+            let had_super_user = needs_super_user && has_super_user(state);
             let users = state.users().unwrap_or(&initial);
             let periods_of = |user| {
                 state
@@ -124,6 +144,9 @@ impl Metadata {
                 true
             };
             let applied = changes.iter().map(apply).collect();
+            if had_super_user && !has_super_user(draft.state()) {
+                return Err(UserChangeError::LastSuperUser);
+            }
             for user in existing {
                 count_deletion(draft, user);
             }

@@ -23,6 +23,9 @@ pub enum QuotaError {
     /// A name of this entity type is empty or too long.
     #[error("the name of a {0} entity must have 1 to {ENTITY_NAME_BYTES_MAX} bytes")]
     NameLength(&'static str),
+    /// A name would look like another.
+    #[error("the name of an entity must not start or end with a space")]
+    PaddedName,
     /// The name of an `ip` entity is not an address.
     #[error("\"{0:.100}\" is not an IPv4 or IPv6 address")]
     InvalidIp(String),

@@ -84,6 +84,10 @@ impl Quotas {
         if values == old {
             return Ok(None);
         }
+        let mut names = entity.components().filter_map(|(_, name)| name.as_option());
+        if old.is_empty() && names.any(highwater_types::is_padded) {
+            return Err(QuotaError::PaddedName);
+        }
         if old.is_empty() && self.entities.len() >= ENTITIES_MAX {
             return Err(QuotaError::TooManyEntities);
         }

@@ -1,6 +1,6 @@
 //! When a connection ends after a change of its password.
 
-use highwater_metadata::{CommitError, CredentialChange, StaleLogin};
+use highwater_metadata::{CommitError, CredentialChange, UserChangeError};
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_sasl::CredentialId;
 
@@ -84,6 +84,9 @@ fn the_old_password_cannot_be_restored_while_its_change_is_uncommitted() {
             .metadata()
             .change_credentials(&restore, 0, &ann)
             .await;
-        assert_eq!(restored, Err(CommitError::Rejected(StaleLogin)));
+        assert_eq!(
+            restored,
+            Err(CommitError::Rejected(UserChangeError::StaleLogin))
+        );
     });
 }

@@ -15,13 +15,13 @@ impl<E: WireCode> WireCode for CommitError<E> {
             Self::Rejected(error) => error.wire(),
             Self::NotController(_) => ResponseError::NotController,
             Self::NoMemory(_) => ResponseError::PolicyViolation,
-            Self::Undecided => ResponseError::RequestTimedOut,
+            Self::Undecided | Self::FollowersBehind => ResponseError::RequestTimedOut,
             Self::Full(_) | Self::Offline(_) => ResponseError::KafkaStorageError,
         }
     }
 }
 
-impl WireCode for highwater_metadata::StaleLogin {
+impl WireCode for highwater_metadata::UserChangeError {
     fn wire(&self) -> ResponseError {
         ResponseError::PolicyViolation
     }
@@ -146,6 +146,7 @@ impl WireCode for QuotaError {
             | Self::DuplicateEntityType(_)
             | Self::IpWithOtherType
             | Self::NameLength(_)
+            | Self::PaddedName
             | Self::InvalidIp(_)
             | Self::UnknownKey(_)
             | Self::DuplicateKey(_)
@@ -179,6 +180,7 @@ pub(crate) fn topic_config(error: &AlterConfigError) -> ResponseError {
         AlterConfigError::TooManyGroups(_)
         | AlterConfigError::AuditTopic
         | AlterConfigError::Mirrored { .. } => ResponseError::PolicyViolation,
+        AlterConfigError::Changed => ResponseError::InvalidUpdateVersion,
         AlterConfigError::UnknownBroker { .. }
         | AlterConfigError::GroupId { .. }
         | AlterConfigError::NullValue { .. }

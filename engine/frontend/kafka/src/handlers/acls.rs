@@ -207,6 +207,14 @@ pub(crate) fn acl(asked: &AclCreation) -> Result<Arc<Acl>, ApiError> {
             "permission type",
         )?,
     };
+    let user = acl.principal.split_once(':').map_or("", |(_, user)| user);
+    if [&acl.name, &acl.principal, user, &acl.host]
+        .into_iter()
+        .any(highwater_types::is_padded)
+    {
+        let why = "A resource name, a user name or a host must not start or end with a space.";
+        return Err((ResponseError::InvalidRequest, why.to_owned()));
+    }
     let checked = acl.check().map(|()| Arc::new(acl));
     checked.map_err(|error| (ResponseError::InvalidRequest, error.to_string()))
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_metadata::{CredentialChange, USER_NAME_BYTES_MAX};
-use highwater_protocol_admin::GRACE_PERIOD_TAG;
+use highwater_metadata::{CredentialChange, USER_NAME_BYTES_MAX, Users};
+use highwater_protocol_admin::{GRACE_PERIOD_TAG, PRESENT_SALT_TAG};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
@@ -16,13 +16,14 @@ use highwater_protocol_kafka::message::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 use highwater_sasl::{Credential, ImportedHash, ImportedScheme, ScramHash};
+use highwater_types::is_padded;
 
 use super::topics::{ApiError, Occurrence, count_occurrences, error_fields, text};
 use crate::KafkaFrontend;
 use crate::context::Context;
 use crate::error_code::{ResponseError, WireCode};
 
-/// Handles DescribeUserScramCredentials: mechanisms and iteration counts, never a salt or a key.
+/// Handles DescribeUserScramCredentials: mechanisms and iteration counts and salts, never a key.
 pub(crate) async fn describe(
     frontend: &Arc<KafkaFrontend>,
     _context: &Context<'_>,
@@ -48,9 +49,15 @@ pub(crate) async fn describe(
                 } else {
                     credential.iterations()
                 };
+                let salt = (!credential.is_imported()).then(|| credential.salt().to_vec());
                 CredentialInfo::default()
                     .with_mechanism(credential.hash() as i8)
                     .with_iterations(iterations.cast_signed())
+                    .with_unknown_tagged_fields(
+                        salt.map(|it| (PRESENT_SALT_TAG, it.into()))
+                            .into_iter()
+                            .collect(),
+                    )
             });
             let infos: Vec<CredentialInfo> = infos.collect();
             let result = DescribeUserScramCredentialsResult::default().with_user(name);
@@ -93,7 +100,7 @@ pub(crate) async fn alter(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let broker = &frontend.broker;
-    let grace_ms = grace_period_ms(&request);
+    let (grace_ms, users) = (grace_period_ms(&request), frontend.security.users());
     let deletions = request
         .deletions
         .iter()
@@ -101,7 +108,7 @@ pub(crate) async fn alter(
     let upsertions = request
         .upsertions
         .iter()
-        .map(|it| (&it.name, upsertion(it)));
+        .map(|it| (&it.name, upsertion(it, &users)));
     let mut changes = BTreeMap::<_, Result<Vec<CredentialChange>, _>>::new();
     for (name, change) in deletions.chain(upsertions) {
         let own = match changes.remove(name) {
@@ -180,11 +187,26 @@ fn deletion(name: &str, mechanism: i8) -> Result<CredentialChange, ApiError> {
     })
 }
 
-fn upsertion(asked: &ScramCredentialUpsertion) -> Result<CredentialChange, ApiError> {
+fn upsertion(
+    asked: &ScramCredentialUpsertion,
+    users: &Users,
+) -> Result<CredentialChange, ApiError> {
     let imported = ImportedScheme::from_code(asked.mechanism);
     let mechanism = imported.map_or(asked.mechanism, |_| ScramHash::Sha512 as i8);
     let mut change = deletion(&asked.name, mechanism)?;
     let (salted, iterations) = (&asked.salted_password, asked.iterations.cast_unsigned());
+    if is_padded(&asked.name) && !users.contains(&asked.name) {
+        let why = "A user name must not start or end with a space.".to_owned();
+        return Err((ResponseError::UnacceptableCredential, why));
+    }
+    if let Some(present) = users.credential(&asked.name, change.hash)
+        && let Some(salted) = asked.unknown_tagged_fields.get(&PRESENT_SALT_TAG)
+        && Credential::from_salted_password(change.hash, salted, present.salt(), iterations)
+            .is_ok_and(|it| it == *present)
+    {
+        change.credential = Some(present.clone());
+        return Ok(change);
+    }
     let credential = match imported {
         Some(scheme) => Credential::from_imported(&ImportedHash {
             scheme,
