@@ -61,7 +61,7 @@ def publishable(client, topics, retain=False):
     return [topic for topic in topics if client.response("PUBACK").reasons[0] < 0x80]
 
 
-def test_a_rule_that_left_the_file_and_a_bridge_without_a_user_are_warned_of(launcher):
+def test_a_rule_that_left_the_file_is_warned_of_and_a_bridge_without_a_user_is_refused(launcher):
     world = start(EitherBroker(launcher, False), "user hub\ntopic read old/#\n")
     (launcher.directory / "acl").write_text(COMMON)
     assert re.findall(r"warning: .*mqtt:(.*)", highwater(world, "acl", "import", launcher.directory / "acl").stderr) == ["old/#"]

@@ -409,6 +409,97 @@ fn a_changed_or_deleted_password_no_longer_logs_in() {
     );
     node.fails(ADMIN, "user delete ann", 1, "does not exist");
     node.fails(ADMIN, "user delete admin", 2, "your own user");
+    node.fails(ADMIN, "user delete admin --yes", 1, "last super user");
+    node.ok(ADMIN, "topic create still");
+}
+
+#[test]
+fn setting_the_present_password_disconnects_nobody() {
+    let node = Secured::start("127.0.0.1:0", "").with_ann();
+    node.ok(ADMIN, "acl allow ann write,describe topic:t");
+    let set = || drop(node.ok(ADMIN, "user set ann --new-password-file ann.password"));
+    assert!(node.produce_slowly("t", ANN, set).status.success());
+    assert_eq!(
+        node.ok(ADMIN, "consume t --offset start -e"),
+        "first\nsecond\n"
+    );
+    assert!(!node.broker.stop().1.contains("their password was changed"));
+}
+
+#[test]
+fn a_new_name_with_a_space_at_an_end_is_rejected() {
+    let node = Secured::start("127.0.0.1:0", "").with_ann();
+    for (line, word) in [
+        ("user set --new-password-file ann.password", "bob "),
+        ("user set --new-password-file ann.password", "\u{a0}bob"),
+        ("acl deny ann read", "group:payroll "),
+        ("acl deny ann publish", "mqtt: doors/#"),
+        ("quota set --produce 1MB", "user:ann "),
+    ] {
+        let output = node
+            .command(ADMIN, line)
+            .arg(word)
+            .output()
+            .expect("it starts");
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && message.contains("a space"),
+            "{line} {word:?}: {message}"
+        );
+    }
+    let mut deny = node.command(ADMIN, "acl deny");
+    let output = deny
+        .args(["ann ", "read", "topic:t"])
+        .output()
+        .expect("it starts");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("a space"),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn a_bridge_whose_user_lacks_a_right_is_not_added() {
+    let node = Secured::start("127.0.0.1:0", "");
+    let add = "bridge add hq mqtt://127.0.0.1:1 out=up/# in=cmd/# local.prefix=s/";
+    node.fails(ADMIN, add, 1, "ANONYMOUS, who may not subscribe to s/up/#");
+    let add = format!("{add} local.user=edge");
+    node.ok(ADMIN, "acl allow edge subscribe mqtt:s/up/#");
+    node.ok(ADMIN, "acl allow edge publish mqtt:s/cmd/a");
+    node.fails(ADMIN, &add, 1, "edge, who may not publish to s/cmd/#");
+    assert_eq!(node.ok(ADMIN, "bridge list -o json"), "[]\n");
+    node.ok(ADMIN, "acl allow edge publish mqtt:s/cmd/#");
+    node.ok(ADMIN, &add);
+}
+
+#[test]
+fn secured_data_and_its_restore_do_not_start_without_their_settings() {
+    let node = Secured::start("127.0.0.1:0", "").with_ann();
+    let (store, restored) = (
+        node.dir.path().join("store"),
+        node.dir.path().join("restored"),
+    );
+    fs::create_dir(&store).expect("a directory");
+    let url = format!("file://{}", text(&store));
+    node.ok(ADMIN, &format!("config set backup.storage.url={url}"));
+    node.ok(ADMIN, "acl allow ann read topic:t");
+    node.ok(ADMIN, "backup create");
+    node.broker.stop();
+    stdout_of(&["restore", &url, "--data-dir", &text(&restored.join("data"))]);
+    for dir in [node.dir.path(), &restored] {
+        for _ in 0..2 {
+            let output = Broker::command(dir, "127.0.0.1:0", &[])
+                .output()
+                .expect("it starts");
+            let message = String::from_utf8_lossy(&output.stderr);
+            assert!(
+                output.status.code() == Some(2) && message.contains("protected by ACLs"),
+                "{message}"
+            );
+        }
+        Broker::start(dir, &["-cauthorizer.enable=false"]).stop();
+        Broker::start(dir, &[]).stop();
+    }
 }
 
 #[test]
@@ -518,7 +609,13 @@ fn a_broker_warns_about_security_settings_that_defeat_their_purpose() {
     let log = dir.path().join("log");
     let file = fs::File::create(&log).expect("it is writable");
     let kafka = "SASL_PLAINTEXT://127.0.0.1:0";
-    let (_, banner) = Broker::start_with_log(dir.path(), kafka, &[], file.into()).stop();
+    let (_, banner) = Broker::start_with_log(
+        dir.path(),
+        kafka,
+        &["-cauthorizer.enable=false"],
+        file.into(),
+    )
+    .stop();
     for expected in [
         "ACLs     not enforced",
         "the cluster has ACLs, but this broker ignores them",

@@ -5,8 +5,7 @@ use std::io::Write;
 use clap::{Args, Subcommand};
 use highwater_client::admin::loss::Change;
 use highwater_client::admin::{AdminError, bridges};
-use highwater_client::kafka::{Client, ConfigResource};
-use highwater_metadata::acl::ResourceType;
+use highwater_client::kafka::Client;
 use serde_json::json;
 
 use super::confirm::LossArgs;
@@ -87,8 +86,7 @@ pub(super) fn run(command: &BridgeCommand) -> Result<(), Failure> {
             let text = format!("{} {} {}", args.edit.name, args.url, args.options.join(" "));
             args.edit.apply("saved", |client| {
                 bridges::with(client, &text, !args.replace)
-            })?;
-            warn_if_anonymous(args)
+            })
         }
         BridgeCommand::List(args) => list(args),
         BridgeCommand::Remove(args) => {
@@ -104,30 +102,12 @@ impl EditArgs {
         edit: impl Fn(&mut Client) -> Result<Change, AdminError>,
     ) -> Result<(), Failure> {
         let mut client = self.bootstrap.connect()?;
-        let planned = edit(&mut client)?;
-        if self.loss.review_settings(&mut client, None, &[planned])? {
-            // Another bridge may have been added during the prompt.
-            let change = edit(&mut client)?;
-            client.alter_configs(ConfigResource::AllBrokers, &[change])?;
+        if self.loss.review(&bridges::losses(&mut client, &edit)?)? {
+            bridges::apply(&mut client, edit)?;
             writeln!(terminal::stdout(), "{verb} bridge {:?}", self.name)?;
         }
         Ok(())
     }
-}
-
-fn warn_if_anonymous(args: &AddArgs) -> Result<(), Failure> {
-    // Without an authorizer, listing the ACLs fails.
-    let has_authorizer = |mut it: Client| it.acls(Some(ResourceType::Cluster)).is_ok();
-    if !args.options.iter().any(|it| it.contains("local.user="))
-        && args.edit.bootstrap.connect().is_ok_and(has_authorizer)
-    {
-        writeln!(
-            terminal::stderr(),
-            "warning: the bridge drops every message that the ACLs do not allow for ANONYMOUS; \
-             repeat the command with --replace and local.user=NAME"
-        )?;
-    }
-    Ok(())
 }
 
 fn list(args: &ListArgs) -> Result<(), Failure> {

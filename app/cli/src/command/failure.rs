@@ -128,6 +128,7 @@ impl From<AdminError> for Failure {
         let code = match error {
             AdminError::Client(error) => return error.into(),
             AdminError::Rule(_) | AdminError::Bridge(_) => exit::USAGE,
+            AdminError::BridgeDenied { .. } => exit::FAILED,
             AdminError::RulesNotApplied(_) => exit::TIMED_OUT,
             AdminError::UnknownRule(_)
             | AdminError::BridgeExists(_)

@@ -1,10 +1,13 @@
 //! Edits one bridge in the setting `mqtt.bridges`, and keeps the others.
 
-use highwater_metadata::bridges::BridgeDefinition;
-use highwater_protocol_admin::SessionDescription;
+use std::net::Ipv4Addr;
 
-use super::AdminError;
-use super::loss::Change;
+use highwater_metadata::acl::{Identity, Operation, ResourceType};
+use highwater_metadata::bridges::BridgeDefinition;
+use highwater_protocol_admin::{AccessQuery, SessionDescription};
+
+use super::loss::{self, Change};
+use super::{AdminError, shared_setting};
 use crate::kafka::{Client, ClientError, ConfigResource};
 
 pub(super) const SETTING: &str = "mqtt.bridges";
@@ -38,7 +41,9 @@ pub fn definitions(client: &mut Client) -> Result<Vec<String>, ClientError> {
 pub fn with(client: &mut Client, definition: &str, is_new: bool) -> Result<Change, AdminError> {
     // A comma would start another bridge.
     let definition = definition.replace(',', "%2C");
-    let BridgeDefinition { name, .. } = definition.parse()?;
+    let parsed: BridgeDefinition = definition.parse()?;
+    check_rights(client, &parsed)?;
+    let name = parsed.name;
     let mut all = definitions(client)?;
     match all.iter_mut().find(|it| name_of(it) == name) {
         Some(_) if is_new => return Err(AdminError::BridgeExists(name)),
@@ -57,6 +62,64 @@ pub fn without(client: &mut Client, name: &str) -> Result<Change, AdminError> {
     let at = all.iter().position(|it| name_of(it) == name);
     all.remove(at.ok_or_else(|| AdminError::UnknownBridge(name.to_owned()))?);
     Ok((SETTING.to_owned(), Some(all.join(","))))
+}
+
+/// What the change that `change` returns would lose, after the broker has validated it.
+///
+/// # Errors
+/// See [`AdminError`].
+pub fn losses(
+    client: &mut Client,
+    change: impl Fn(&mut Client) -> Result<Change, AdminError>,
+) -> Result<Vec<String>, AdminError> {
+    loop {
+        let (before, changes) = (definitions(client)?, [change(client)?]);
+        client.validate_configs(ConfigResource::AllBrokers, &changes)?;
+        let losses = loss::of_settings(client, None, &changes);
+        // A bridge that was added meanwhile would seem to be removed.
+        if losses.is_empty() || definitions(client)? == before {
+            return Ok(losses);
+        }
+    }
+}
+
+/// Makes the change that `change` returns, which is [`with`] or [`without`].
+///
+/// # Errors
+/// See [`AdminError`].
+pub fn apply(
+    client: &mut Client,
+    change: impl Fn(&mut Client) -> Result<Change, AdminError>,
+) -> Result<(), AdminError> {
+    shared_setting::edit(client, SETTING, |it| {
+        Ok((change(it)?.1.unwrap_or_default(), ()))
+    })
+}
+
+/// Fails if the ACLs deny the local user of `bridge` one of its filters.
+fn check_rights(client: &mut Client, bridge: &BridgeDefinition) -> Result<(), AdminError> {
+    let user = bridge.local_user.as_deref().unwrap_or(Identity::ANONYMOUS);
+    let sent = bridge
+        .outbound
+        .iter()
+        .map(|it| (Operation::Read, "subscribe", it.filter.clone()));
+    let received =
+        (bridge.inbound.iter()).map(|it| (Operation::Write, "publish", it.target_filter()));
+    for (operation, verb, filter) in sent.chain(received) {
+        let (is_allowed, _) = client.authorize(AccessQuery {
+            user: user.to_owned(),
+            host: Some(Ipv4Addr::LOCALHOST.to_string()),
+            client_id: format!("$bridge/{}", bridge.name),
+            resource_type: ResourceType::MqttTopic as u8,
+            name: filter.clone(),
+            operation: operation as u8,
+        })?;
+        if !is_allowed {
+            let user = user.to_owned();
+            return Err(AdminError::BridgeDenied { user, verb, filter });
+        }
+    }
+    Ok(())
 }
 
 /// The stored session of the bridge `name`; `None` until the bridge has started.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use highwater_metadata::mapping::{MESSAGES_TOPIC, RULES_SETTING, Rule, Rules};
 use kafka_protocol::error::ResponseError;
 
-use super::AdminError;
-use crate::kafka::{Client, ClientError, ConfigResource, TIMEOUT};
+use super::{AdminError, shared_setting};
+use crate::kafka::{Client, ClientError, TIMEOUT};
 
 /// The pause between two checks whether a broker applies new rules.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -92,19 +92,29 @@ pub fn await_rules(
 /// Applies `edit` to the rules, and waits until every live broker applies the result.
 fn change<T>(
     client: &mut Client,
-    edit: impl FnOnce(&mut Vec<Rule>) -> Result<T, AdminError>,
+    edit: impl Fn(&mut Vec<Rule>) -> Result<T, AdminError>,
 ) -> Result<(T, Applied), AdminError> {
-    let status = client.across_failover(|it| it.mapping(None))?;
-    let old: Rules = status.configured.unwrap_or(status.active).parse()?;
-    let mut rules = old.as_slice().to_vec();
-    let result = edit(&mut rules)?;
-    let new = Rules::new(rules)?;
-    let text = new.to_string();
-    let setting = [(RULES_SETTING.to_owned(), Some(text.clone()))];
-    client.across_failover(|it| it.alter_configs(ConfigResource::AllBrokers, &setting))?;
-    let pending = await_rules(client, &|active| active == text)?;
+    let (old, new, result) = shared_setting::edit(client, RULES_SETTING, |client| {
+        let status = client.across_failover(|it| it.mapping(None))?;
+        let old: Rules = status.configured.unwrap_or(status.active).parse()?;
+        let mut rules = old.as_slice().to_vec();
+        let result = edit(&mut rules)?;
+        let new = Rules::new(rules)?;
+        Ok((new.to_string(), (old, new, result)))
+    })?;
+    let is_applied = |active: &str| active.parse().is_ok_and(|it| has_change(&it, &old, &new));
+    let pending = await_rules(client, &is_applied)?;
     let warnings = producer_warnings(&old, &new);
     Ok((result, Applied { pending, warnings }))
+}
+
+/// Whether `active` has the change from `old` to `new`, perhaps beside later ones.
+fn has_change(active: &Rules, old: &Rules, new: &Rules) -> bool {
+    let [active, old, new] = [active, old, new].map(Rules::as_slice);
+    let changed = (old.iter().chain(new)).filter(|it| old.contains(it) != new.contains(it));
+    let mut changed = changed.peekable();
+    active == new
+        || changed.peek().is_some() && changed.all(|it| active.contains(it) == new.contains(it))
 }
 
 /// One warning for each set of keys that Kafka producers must send to another topic.

@@ -7,6 +7,7 @@ pub mod loss;
 pub mod mapping;
 pub mod quota;
 pub mod reset;
+pub mod shared_setting;
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -45,6 +46,19 @@ pub enum AdminError {
         "bridge {0:?} already exists. Choose another name, or change it with `highwater bridge add --replace`."
     )]
     BridgeExists(String),
+    /// The ACLs deny a filter of a bridge. Nothing changed.
+    #[error(
+        "the bridge runs as {user}, who may not {verb} to {filter}, so it would lose those messages. Allow \
+         that with `highwater acl allow`, or add local.user=NAME with a user who may."
+    )]
+    BridgeDenied {
+        /// Its local user.
+        user: String,
+        /// `publish` or `subscribe`.
+        verb: &'static str,
+        /// The local filter.
+        filter: String,
+    },
     /// No bridge has this name. Nothing changed.
     #[error("bridge {0:?} does not exist. `highwater bridge list` shows the bridges.")]
     UnknownBridge(String),

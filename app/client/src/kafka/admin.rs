@@ -273,6 +273,22 @@ impl Client {
         self.apply(owner, changes.iter().map(change).collect(), false)
     }
 
+    /// Sets `key` for all brokers to `value`, if it is `expected`.
+    ///
+    /// # Errors
+    /// As [`Client::alter_configs`]; INVALID_UPDATE_VERSION if it has another value.
+    pub fn compare_and_set(
+        &mut self,
+        key: &str,
+        expected: Option<&str>,
+        value: &str,
+    ) -> Result<(), ClientError> {
+        let field = expected.map_or(vec![0], |it| [&[1], it.as_bytes()].concat());
+        let change = change(&(key.to_owned(), Some(value.to_owned())))
+            .with_unknown_tagged_field(highwater_protocol_admin::EXPECTED_VALUE_TAG, field.into());
+        self.apply(ConfigResource::AllBrokers, vec![change], false)
+    }
+
     /// Has the broker check `changes` without applying them.
     ///
     /// # Errors

@@ -267,6 +267,9 @@ pub enum AlterConfigError {
         /// The setting.
         key: &'static str,
     },
+    /// The setting does not have the value that the sender has read.
+    #[error("Another change of the setting came first. Read it again.")]
+    Changed,
     /// The sender may not add partitions to the retention budget.
     #[error(transparent)]
     Budget(#[from] super::BudgetDenied),

@@ -192,7 +192,9 @@ impl From<AdminError> for ApiError {
     fn from(error: AdminError) -> Self {
         let status = match error {
             AdminError::Client(error) => return error.into(),
-            AdminError::Rule(_) | AdminError::Bridge(_) => StatusCode::BAD_REQUEST,
+            AdminError::Rule(_) | AdminError::Bridge(_) | AdminError::BridgeDenied { .. } => {
+                StatusCode::BAD_REQUEST
+            }
             AdminError::UnknownRule(_) => StatusCode::NOT_FOUND,
             AdminError::RulesNotApplied(_) => StatusCode::GATEWAY_TIMEOUT,
             AdminError::GroupNotEmpty { .. }

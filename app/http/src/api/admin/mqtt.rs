@@ -3,11 +3,11 @@
 use axum::extract::State;
 use highwater_client::admin::bridges::{self, definitions, name_of};
 use highwater_client::admin::mapping;
-use highwater_client::kafka::{Client, ConfigResource};
+use highwater_client::kafka::Client;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule, Rules};
 use serde::{Deserialize, Serialize};
 
-use super::{Empty, Named, Outcome, done, invalid, losses, respond, respond_with_field, run};
+use super::{Empty, Named, Outcome, done, invalid, respond, respond_with_field, run};
 use crate::{AppState, User};
 
 #[derive(Deserialize)]
@@ -140,16 +140,15 @@ pub(super) async fn bridges(State(state): State<AppState>, user: User) -> Outcom
 }
 
 pub(super) fn set_bridge(client: &mut Client, input: SetBridge) -> Outcome {
-    let changes = [bridges::with(client, &input.definition, input.is_new)?];
+    let change = |client: &mut Client| bridges::with(client, &input.definition, input.is_new);
     if input.dry_run {
-        return losses(client, None, &changes);
+        return respond_with_field("losses", bridges::losses(client, change)?);
     }
-    client.alter_configs(ConfigResource::AllBrokers, &changes)?;
+    bridges::apply(client, change)?;
     done()
 }
 
 pub(super) fn delete_bridge(client: &mut Client, Named { name }: Named) -> Outcome {
-    let change = bridges::without(client, &name)?;
-    client.alter_configs(ConfigResource::AllBrokers, &[change])?;
+    bridges::apply(client, |client| bridges::without(client, &name))?;
     done()
 }

@@ -12,6 +12,7 @@ use highwater_metadata::state::{
     AlterConfigError, ConfigOp, ConfigOpKind, UnknownTopic, check_topic_name,
 };
 use highwater_metadata::{Applied, CommitError, ConfigsChange, MetadataState};
+use highwater_protocol_admin::EXPECTED_VALUE_TAG;
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::describe_configs_request::DescribeConfigsResource;
 use highwater_protocol_kafka::message::messages::describe_configs_response::{
@@ -226,8 +227,11 @@ struct Change {
     alteration: Result<Alteration, ApiError>,
 }
 
+/// A setting of all brokers, and its [`EXPECTED_VALUE_TAG`].
+type Expectation = (StrBytes, bytes::Bytes);
+
 enum Alteration {
-    Ops(Vec<ConfigOp>),
+    Ops(Vec<ConfigOp>, Vec<Expectation>),
     Replace(Vec<(String, Option<String>)>),
 }
 
@@ -239,6 +243,10 @@ pub(crate) async fn alter_incrementally(
 ) -> IncrementalAlterConfigsResponse {
     let broker = &frontend.broker;
     let changes = request.resources.into_iter().map(|resource| {
+        let expected = Vec::from_iter(resource.configs.iter().filter_map(|config| {
+            let value = config.unknown_tagged_fields.get(&EXPECTED_VALUE_TAG)?;
+            Some((config.name.clone(), value.clone()))
+        }));
         let ops: Result<Vec<ConfigOp>, ApiError> = resource
             .configs
             .into_iter()
@@ -256,7 +264,7 @@ pub(crate) async fn alter_incrementally(
         Change {
             kind,
             name,
-            alteration: ops.map(Alteration::Ops),
+            alteration: ops.map(|ops| Alteration::Ops(ops, expected)),
         }
     });
     let answers = alter_all(broker, context, changes.collect(), request.validate_only).await;
@@ -349,9 +357,9 @@ async fn alter_one(
     validate_only: bool,
 ) -> Result<(), ApiError> {
     authorize(context.access, Operation::AlterConfigs, kind, name)?;
-    let change = match what {
-        Alteration::Ops(ops) => ConfigsChange::Ops(ops),
-        Alteration::Replace(configs) => ConfigsChange::Replace(configs),
+    let (change, expected) = match what {
+        Alteration::Ops(ops, expected) => (ConfigsChange::Ops(ops), &expected[..]),
+        Alteration::Replace(configs) => (ConfigsChange::Replace(configs), &[][..]),
     };
     if kind == TOPIC && name.is_empty() {
         let message = "Default topic resources are not allowed.".to_owned();
@@ -377,7 +385,14 @@ async fn alter_one(
             topic_config,
         ),
         Resource::Broker(id) => (
-            alter_broker(broker, context.access, id, change, validate_only).await?,
+            alter_broker(
+                broker,
+                context.access,
+                id,
+                (change, expected),
+                validate_only,
+            )
+            .await?,
             broker_config,
         ),
     };
@@ -399,7 +414,9 @@ async fn alter_one(
         CommitError::Rejected(rejected) => (wire(rejected), error.to_string()),
         CommitError::NotController(_) => (ResponseError::NotController, error.to_string()),
         CommitError::NoMemory(_) => (ResponseError::PolicyViolation, error.to_string()),
-        CommitError::Undecided => (ResponseError::RequestTimedOut, error.to_string()),
+        CommitError::Undecided | CommitError::FollowersBehind => {
+            (ResponseError::RequestTimedOut, error.to_string())
+        }
         CommitError::Full(_) | CommitError::Offline(_) => {
             (ResponseError::KafkaStorageError, error.to_string())
         }
@@ -411,13 +428,14 @@ async fn alter_broker(
     broker: &Broker,
     access: Access<'_>,
     id: Option<BrokerId>,
-    change: ConfigsChange<'_>,
+    (change, expected): (ConfigsChange<'_>, &[Expectation]),
     validate_only: bool,
 ) -> Result<Result<Applied, CommitError<AlterConfigError>>, ApiError> {
     let metadata = broker.metadata();
     let has_alter = access.allows_on_cluster(Operation::Alter);
     let authorize = |state: &MetadataState| match change.privileged_key(state, id) {
         Some(key) if !has_alter => Err(AlterConfigError::Privileged { key: key.name }),
+        _ if !expected.iter().all(|it| is_met(it, state)) => Err(AlterConfigError::Changed),
         _ => Ok(()),
     };
     // The check of the store already connects to it with the broker's credentials.
@@ -437,6 +455,12 @@ async fn alter_broker(
         let _ = access.cluster(Operation::Alter);
     }
     Ok(done)
+}
+
+/// It compares what DescribeConfigs shows, so that it reveals no secret.
+fn is_met((key, expected): &Expectation, state: &MetadataState) -> bool {
+    let present = state.cluster_configs().get(key.as_str());
+    present.map(|value| value.shown().as_bytes()) == expected.strip_prefix(&[1])
 }
 
 fn op_kind(number: i8) -> Result<ConfigOpKind, ApiError> {
