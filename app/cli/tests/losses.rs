@@ -257,3 +257,47 @@ fn leaving_the_retention_budget_is_reported() {
         "{text}"
     );
 }
+
+#[test]
+fn a_refused_publish_leaves_the_device_with_its_client_id_alone() {
+    let node = Node::start(&[]);
+    let mut device = TcpStream::connect(&node.mqtt).expect("it listens");
+    // MQTT 3.1.1: CONNECT as `d` with a clean session, and the will `off` for `w`.
+    let connect = b"\x10\x15\0\x04MQTT\x04\x06\0\0\0\x01d\0\x01w\0\x03off";
+    device.write_all(connect).expect("it is open");
+    device.read_exact(&mut [0; 4]).expect("CONNACK");
+    node.asks("pub x y --client-id d", "its will is published");
+    let mut response = [0; 2];
+    device.write_all(b"\xc0\0").expect("it is open");
+    device.read_exact(&mut response).expect("PINGRESP");
+    assert_eq!(response, [0xd0, 0]);
+    assert_eq!(node.ok("consume mqtt.messages --offset start -e"), "");
+
+    node.ok("pub x y --client-id d --yes");
+    let _device = node.connect_device();
+    node.asks("pub x y --client-id d", "loses its stored session");
+    assert!(
+        node.ok("session describe d -o json")
+            .contains(r#""expiry_seconds": 60"#)
+    );
+}
+
+#[test]
+fn concurrent_edits_of_the_bridges_and_the_rules_are_all_kept() {
+    let node = Node::start(&[]);
+    std::thread::scope(|scope| {
+        for thread in 0..5 {
+            let node = &node;
+            scope.spawn(move || {
+                for name in [format!("a{thread}"), format!("b{thread}")] {
+                    node.ok(&format!(
+                        "bridge add {name} mqtt://127.0.0.1:1 out={name}/#"
+                    ));
+                    node.ok(&format!("map set {name}/# t"));
+                }
+            });
+        }
+    });
+    assert_eq!(node.ok("bridge list").matches("mqtt://").count(), 10);
+    assert_eq!(node.ok("map list").matches("/# ").count(), 10);
+}

@@ -67,12 +67,15 @@ impl MqttArgs {
         address.check_protocol(&login)?;
         check_login(&login)?;
         let (addr, client_id) = (address.mqtt(&login), self.client_id.as_deref());
-        if let Some(id) = client_id.filter(|it| !it.is_empty() && !self.yes)
-            && Connection::has_session(&addr, login.clone(), id)?
-        {
+        if let Some(id) = client_id.filter(|it| !it.is_empty() && !self.yes) {
+            let opened = Connection::open_if_unused(&addr, login.clone(), id, self.keep_alive)?;
+            if let Some(connection) = opened {
+                return Ok(connection);
+            }
             let loss = format!(
                 "Client {id:?} loses its stored session, with the subscriptions and the backlog \
-                 that `highwater session describe` shows."
+                 that `highwater session describe` shows. If it is connected, it is disconnected, and \
+                 its will is published."
             );
             accept_losses(&[loss], false)?;
         }

@@ -61,34 +61,37 @@ impl Connection {
         client_id: &str,
         keep_alive_s: u16,
     ) -> Result<Self, MqttError> {
-        Ok(Self::connect(addr, login, client_id, keep_alive_s, true)?.0)
+        Self::connect(addr, login, client_id, keep_alive_s, false)
     }
 
-    /// Whether [`Connection::open`] would discard a session. MQTT tells that only to a client that
-    /// resumes or creates the session, which then does not expire before its next connection.
+    /// Like [`Connection::open`], unless that would discard a session or publish a will. Another broker
+    /// than Highwater does not check that.
     ///
     /// # Errors
     /// As for [`Connection::open`].
-    pub fn has_session(addr: &str, login: Login, client_id: &str) -> Result<bool, MqttError> {
-        match Self::connect(addr, login, client_id, 0, false) {
-            // The limits on stored sessions reject only new ones.
+    pub fn open_if_unused(
+        addr: &str,
+        login: Login,
+        client_id: &str,
+        keep_alive_s: u16,
+    ) -> Result<Option<Self>, MqttError> {
+        match Self::connect(addr, login, client_id, keep_alive_s, true) {
             Err(MqttError::ConnectRejected { cause, .. })
-                if cause.code == ReasonCode::QUOTA_EXCEEDED =>
+                if cause.code == ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR =>
             {
-                Ok(false)
+                Ok(None)
             }
-            connected => Ok(connected?.1),
+            connected => connected.map(Some),
         }
     }
 
-    /// Returns the connection and the Session Present flag.
     fn connect(
         addr: &str,
         login: Login,
         client_id: &str,
         keep_alive_s: u16,
-        clean_start: bool,
-    ) -> Result<(Self, bool), MqttError> {
+        needs_unused_id: bool,
+    ) -> Result<Self, MqttError> {
         let tls_hint = login.tls_hint();
         let stream = Stream::dial(addr, login.tls.as_ref(), CONNECT_TIMEOUT).and_then(|stream| {
             let set = stream.socket().set_write_timeout(Some(TIMEOUT));
@@ -120,12 +123,12 @@ impl Connection {
             receive_max: u16::MAX,
             packet_len_max: PACKET_BYTES_MAX,
         };
-        let connected = connection.handshake(client_id, keep_alive_s, clean_start);
-        let has_session = connected.map_err(|error| match error {
+        let connected = connection.handshake(client_id, keep_alive_s, needs_unused_id);
+        connected.map_err(|error| match error {
             MqttError::Broken { addr, .. } => MqttError::Closed { addr, tls_hint },
             error => error,
         })?;
-        Ok((connection, has_session))
+        Ok(connection)
     }
 
     /// How many QoS 1 and QoS 2 publishes may be in flight; at least 1.

@@ -17,13 +17,13 @@ impl Connection {
         &mut self,
         client_id: &str,
         keep_alive_s: u16,
-        clean_start: bool,
-    ) -> Result<bool, MqttError> {
+        needs_unused_id: bool,
+    ) -> Result<(), MqttError> {
         let sasl = self.login.sasl.clone();
         let mut connect = Connect {
             version: VERSION,
             is_bridge: false,
-            clean_start,
+            clean_start: true,
             keep_alive_s,
             properties: Properties::EMPTY,
             client_id,
@@ -33,8 +33,9 @@ impl Connection {
         };
         let mut scram = None;
         let mut properties = BytesMut::new();
-        if !clean_start {
-            Property::SessionExpiryInterval(u32::MAX).encode(&mut properties);
+        if needs_unused_id {
+            Property::UserProperty(highwater_protocol_admin::IF_UNUSED_PROPERTY, "")
+                .encode(&mut properties);
         }
         let token;
         match &sasl {
@@ -86,7 +87,7 @@ impl Connection {
             exchange.respond(authentication_data(connack.properties))?;
         }
         self.accept(&connack, keep_alive_s);
-        Ok(connack.session_present)
+        Ok(())
     }
 
     /// Encodes the properties that carry one SCRAM message.

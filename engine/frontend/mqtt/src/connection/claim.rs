@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use highwater_broker::{QuotaClient, StateQuota};
 use highwater_metadata::acl::Identity;
+use highwater_protocol_admin::IF_UNUSED_PROPERTY;
 use highwater_protocol_mqtt::{Connect, Property, ReasonCode};
+use highwater_runtime::interval;
 use highwater_runtime::task::timeout;
 use highwater_types::{ConnectionEnd, SessionKey, SessionWill, plant};
 
@@ -18,7 +20,7 @@ use crate::frontend::Hub;
 use crate::session::ClientOptions;
 use crate::store::format::encode_will;
 use crate::store::registry::Registration;
-use crate::store::{AcquireError, SessionHandle, Snapshot, takeover};
+use crate::store::{self, AcquireError, SessionHandle, Snapshot, takeover};
 
 /// How long a CONNECT waits for the client's previous connection, whose publishes are retried for
 /// 30 seconds.
@@ -56,6 +58,10 @@ pub(crate) async fn establish(
         hub.ctx.client_log.closed(peer, &client_id, reason, why);
         return Err(reason);
     }
+    let is_conditional = |it| matches!(it, Property::UserProperty(IF_UNUSED_PROPERTY, _));
+    if connect.properties.into_iter().any(is_conditional) {
+        Box::pin(check_unused(hub, &key)).await?;
+    }
     let registration = take_over(hub, key, is_assigned).await?;
     // The local session of an outbound bridge has no socket, and so no port.
     let has_presence = hub.ctx.broker.settings().mqtt_has_presence && peer.port() != 0;
@@ -88,6 +94,25 @@ pub(crate) async fn establish(
     let (client, is_present) = ((identity, client_id, peer.port()), resumed.is_some());
     let connection = Connection::new(hub, client, options, (handle, resumed)).await;
     Ok((Driver::new(connection, registration), is_present))
+}
+
+/// Fails if taking over `key` would discard a session or publish a will.
+async fn check_unused(hub: &Hub, key: &SessionKey) -> Result<(), ReasonCode> {
+    let described = async {
+        loop {
+            match store::describe((&hub.frontend.store, &hub.router), key).await {
+                Some(session) => return session,
+                None => hub.runtime().sleep(interval::RETRY).await,
+            }
+        }
+    };
+    let session = timeout(hub.runtime(), SESSION_TIMEOUT, described).await;
+    match session.ok_or(ReasonCode::SERVER_UNAVAILABLE)? {
+        Some(it) if it.expiry_s > 0 || it.has_will => {
+            Err(ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Closes the other connections with `key`, and waits until they have saved their sessions.
