@@ -377,10 +377,6 @@ impl Inbound {
 #[inline]
 fn check(connection: &Connection, publish: &Publish<'_>) -> Result<Verdict, Box<AdmitRetained>> {
     let (hub, subscriber) = (&connection.hub, &connection.subscriber);
-    if publish.topic.starts_with("$delayed/") {
-        let (_, client_id) = subscriber.client();
-        (hub.ctx.client_log).delayed_publish(connection.peer(), client_id);
-    }
     if let Err((reason, why)) = hub
         .check_topic(publish.topic)
         .and(check_properties(publish.properties))

@@ -17,7 +17,6 @@ enum Cause {
     /// A reason code, and a hash of the client id.
     Ended(u8, u32),
     Bridge,
-    DelayedPublish,
     MirroredPublish,
     MissingFeature(&'static str),
 }
@@ -81,17 +80,6 @@ impl ClientLog {
     /// Logs that a bridge drops a message.
     pub(crate) fn refused(&self, peer: SocketAddr, client_id: &str, reason: ReasonCode) {
         self.log(Cause::Bridge, peer, client_id, format_args!("is a bridge, and drops a message that was rejected: {reason}; check the ACLs and limits of both brokers"));
-    }
-
-    /// Logs that a client publishes with the prefix by which EMQX delays a message.
-    #[cold]
-    pub(crate) fn delayed_publish(&self, peer: SocketAddr, client_id: &str) {
-        let what = format_args!(
-            "publishes to $delayed/..., but delayed publishes are not supported: the message is \
-             stored at once under that name, and subscribers of the name after the delay do not \
-             get it"
-        );
-        self.log(Cause::DelayedPublish, peer, client_id, what);
     }
 
     /// Logs that a publish is rejected, because a link mirrors its Kafka topic.

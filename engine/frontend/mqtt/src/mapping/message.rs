@@ -55,6 +55,13 @@ pub(crate) fn check_name(
             "clients may not publish to $SYS, $share and $replay",
         ));
     }
+    // EMQX publishes such a message later, under the rest of the name.
+    if name.starts_with("$delayed/") {
+        return Err((
+            ReasonCode::TOPIC_NAME_INVALID,
+            "delayed publishes are not supported",
+        ));
+    }
     if is_exposed() {
         return Err((
             ReasonCode::NOT_AUTHORIZED,
