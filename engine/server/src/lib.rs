@@ -107,6 +107,7 @@ impl Server {
         health.await_agreed_clock().await;
         mqtt.recover(report.was_clean).await;
         security.audit().start(&broker);
+        security.start_rechecks();
         health.start();
         mqtt.activate_rules().await;
         Ok((

@@ -24,6 +24,15 @@ use crate::mapping::filter;
 use crate::settings::Interface;
 use crate::state::{QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC};
 
+/// A request to the login hook, which is repeated while its client is connected.
+#[derive(Debug, PartialEq, Eq)]
+pub struct HookLogin {
+    /// The user name that the client has sent.
+    pub user: String,
+    /// The JSON document.
+    pub body: highwater_types::Secret<Vec<u8>>,
+}
+
 /// Who a client is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
@@ -36,6 +45,8 @@ pub struct Identity {
     pub token_key: Option<TokenKey>,
     /// The chain of its certificate, if it is an MQTT client that presented one.
     pub certificate: Option<Arc<ChainIds>>,
+    /// What the login hook has allowed, if it has decided the login.
+    pub hook_login: Option<Arc<HookLogin>>,
     /// The client's address.
     pub host: IpAddr,
     /// Whether ACLs do not apply, because authorization is off or this is a super user.
@@ -57,6 +68,7 @@ impl Identity {
             deletion_count: 0,
             token_key: None,
             certificate: None,
+            hook_login: None,
             host,
             is_exempt: false,
             interface: None,

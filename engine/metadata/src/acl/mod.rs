@@ -14,7 +14,7 @@ mod placeholders;
 mod tests;
 
 pub use author::Author;
-pub use authorizer::{Authorizer, Decision, Identity, MqttAclMode};
+pub use authorizer::{Authorizer, Decision, HookLogin, Identity, MqttAclMode};
 pub use binding::{
     Acl, AclError, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, cidr_block,
 };

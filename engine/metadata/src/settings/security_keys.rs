@@ -39,6 +39,10 @@ pub(super) static SECURITY_KEYS: &[Key] = &[
         "How long the broker remembers that the login hook denied a login, and rejects the same login without asking again. 0 turns the cache off.").at_start(),
     key("login.hook.max.calls", int(1), Some("256"),
         "How many calls of the login hook this broker makes at once, each on a connection of its own. They take at most an eighth of the file descriptors for clients.").at_start(),
+    key("login.hook.outage.cache.ms", int(0), Some("3600000"),
+        "While the login hook fails, a login that it has allowed within this time, and not denied since, succeeds. It needs login.hook.allow.cache.ms above 0. 0 turns this off.").at_start(),
+    key("login.hook.recheck.ms", int(0), Some("300000"),
+        "How often the broker asks the login hook again about each client that is connected. A client that it now denies is disconnected. 0 turns this off.").at_start(),
     key("login.hook.timeout.ms", int(1), Some("5000"),
         "How long one call of the login hook may take. A call never gets more than 5/12 of `connection.authentication.timeout.ms`, which is 12.5 seconds by default.").at_start(),
     key("login.hook.truststore.location", Kind::Text, None,
@@ -115,6 +119,10 @@ pub struct LoginHookSettings {
     pub allow_cache_ms: u64,
     /// `login.hook.deny.cache.ms`.
     pub deny_cache_ms: u64,
+    /// `login.hook.outage.cache.ms`.
+    pub outage_cache_ms: u64,
+    /// `login.hook.recheck.ms`.
+    pub recheck_ms: u64,
     /// `login.hook.allow.super.users`.
     pub allows_super_users: bool,
 }
@@ -159,6 +167,8 @@ impl Layers<'_> {
                 calls_max: count("login.hook.max.calls") as usize,
                 allow_cache_ms: count("login.hook.allow.cache.ms"),
                 deny_cache_ms: count("login.hook.deny.cache.ms"),
+                outage_cache_ms: count("login.hook.outage.cache.ms"),
+                recheck_ms: count("login.hook.recheck.ms"),
                 allows_super_users: text("login.hook.allow.super.users") == "true",
             }),
             token_rules: TokenRules {

@@ -402,18 +402,62 @@ fn wrong_passwords_from_other_addresses_do_not_lock_a_fleet_out() {
 }
 
 #[test]
-fn a_delayed_publish_is_stored_under_its_whole_name_with_one_warning() {
+fn a_delayed_publish_is_rejected() {
     on(1, async |world| {
         let mut client = world.connect(1, clean("admin", "")).await;
         client.subscribe(&["a", "$delayed/#"], 1).await;
-        world.publish(&["$delayed/5/a"; 2], 1, false).await;
-        assert_eq!(client.rest().await, ["$delayed/5/a"; 2]);
-        assert_eq!(
-            world
-                .log()
-                .matches("delayed publishes are not supported")
-                .count(),
-            1
-        );
+        client.publish("$delayed/5/a", 1, 1).await;
+        assert_eq!(client.rest().await, ["PUBACK 1 90"]);
+    });
+}
+
+#[test]
+fn a_connected_client_is_closed_once_the_service_denies_it_but_not_when_the_service_fails() {
+    let endless = |user| Connect {
+        keep_alive_s: 0,
+        ..clean(user, "a")
+    };
+    for revocation in [DENY, r#"{"allow":true,"principal":"other"}"#] {
+        with_hook(1, &[], async |world, service| {
+            let mut device = world.connect(1, endless("d1")).await;
+            let mut producer = kafka(world).await;
+            assert_eq!(plain(&mut producer, "d1").await.0, 0);
+            for (status, body) in [(200, ALLOW), (500, DENY)] {
+                service.respond(50, status, body);
+                for _ in 0..3 {
+                    world.pass(110).await;
+                    producer.metadata("t").await;
+                }
+                device.send(Packet::PingReq).await;
+                assert_eq!(device.next().await, "PINGRESP");
+            }
+            service.respond(50, 200, revocation);
+            world.pass(310).await;
+            assert_eq!(device.next().await, "DISCONNECT 87");
+            assert_eq!(producer.frame().await, None);
+        });
+    }
+}
+
+#[test]
+fn a_recently_allowed_client_can_reconnect_while_the_service_fails() {
+    with_hook(1, &[], async |world, service| {
+        for user in ["kept", "removed"] {
+            assert_eq!(connack(world, clean(user, "a")).await, ACCEPTED);
+        }
+        world.pass(70).await;
+        service.respond(50, 200, DENY);
+        assert_eq!(connack(world, clean("removed", "a")).await, WRONG_PASSWORD);
+        service.respond(50, 503, "");
+        world.pass(600).await;
+        for (user, expected) in [
+            ("kept", ACCEPTED),
+            ("removed", UNAVAILABLE),
+            ("new", UNAVAILABLE),
+        ] {
+            assert_eq!(connack(world, clean(user, "a")).await, expected, "{user}");
+        }
+        world.pass(3_600).await;
+        assert_eq!(connack(world, clean("kept", "a")).await, UNAVAILABLE);
     });
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
 
+use highwater_metadata::acl::HookLogin;
 use highwater_metadata::settings::Protocol;
 use highwater_runtime::Lock;
 use highwater_sasl::{CredentialId, TokenKey};
@@ -44,12 +45,14 @@ pub struct ClientInfo {
     pub client_id: Option<Arc<str>>,
     pub(super) credential: Option<CredentialId>,
     pub(super) token_key: Option<TokenKey>,
+    pub(crate) hook_login: Option<Arc<HookLogin>>,
 }
 
 /// Why the broker closes a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The password of its login was changed or deleted, or the key of its token has left the JWKS.
+    /// The password of its login was changed or deleted, the key of its token has left the JWKS, or the
+    /// login hook denies it now.
     CredentialRevoked,
     /// An administrator has requested it.
     Disconnected,
@@ -66,6 +69,7 @@ impl ClientConnection {
             client_id: None,
             credential: None,
             token_key: None,
+            hook_login: None,
         };
         Arc::new(Self {
             id,

@@ -116,13 +116,13 @@ impl Connections {
 
     /// Binds `connection`, which has logged in as the same user, to the credential of `who`.
     pub fn reauthenticate(&self, connection: &ClientConnection, who: &Identity) {
-        connection
-            .update(|info| (info.credential, info.token_key) = (who.credential, who.token_key));
+        connection.update(|info| {
+            (info.credential, info.token_key) = (who.credential, who.token_key);
+            info.hook_login.clone_from(&who.hook_login);
+        });
         // A change since the password check did not find this connection.
         if self.is_revoked(&connection.info()) {
-            self.registry
-                .lock()
-                .close(connection, CloseReason::CredentialRevoked);
+            self.revoke(connection);
         }
     }
 
@@ -164,6 +164,11 @@ impl Connections {
             cursor = next;
             self.ctx.runtime.yield_to_io().await;
         }
+    }
+
+    /// Closes `connection`, whose credential is revoked.
+    pub(crate) fn revoke(&self, connection: &ClientConnection) {
+        (self.registry.lock()).close(connection, CloseReason::CredentialRevoked);
     }
 
     /// Closes the connections of `user`, or of all users, whose credential is revoked.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_metadata::acl::HookLogin;
 use highwater_metadata::settings::Protocol;
 use highwater_types::Secret;
 
@@ -48,8 +49,9 @@ impl Security {
             interface: &login.interface,
         };
         let outcome = if is_user_name(user) {
-            let decision = hook.decide(&request).await;
-            decision.and_then(|decision| self.apply(hook, login, user, decision))
+            let asked = Arc::new(request.encode());
+            let decision = hook.decide(&asked, request.address).await;
+            decision.and_then(|decision| self.apply(hook, login, &asked, decision))
         } else {
             Some(Err(Rejection::UserName))
         };
@@ -79,10 +81,10 @@ impl Security {
         &self,
         hook: &LoginHook,
         login: &Login,
-        user: &str,
+        asked: &Arc<HookLogin>,
         decision: Decision,
     ) -> Option<Result<Authenticated, Rejection>> {
-        let users = self.users();
+        let (users, user) = (self.users(), &*asked.user);
         // It was created during the call. The client's next attempt is checked against its password.
         if users.contains(user) {
             return None;
@@ -94,7 +96,8 @@ impl Security {
         else {
             return Some(Err(Rejection::Denied));
         };
-        let identity = self.identity(principal.as_deref().unwrap_or(user), login.peer.ip());
+        let mut identity = self.identity(principal.as_deref().unwrap_or(user), login.peer.ip());
+        identity.hook_login = Some(Arc::clone(asked));
         let forbidden: &[String] = if hook.allows_super_users() {
             &[]
         } else {

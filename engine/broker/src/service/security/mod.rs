@@ -6,6 +6,7 @@
 mod counters;
 mod hook;
 mod hook_login;
+mod hook_recheck;
 mod login;
 mod password_cache;
 

@@ -32,11 +32,16 @@ const ALLOW_CACHE: Duration = Duration::from_millis(1_200);
 /// `login.hook.deny.cache.ms`.
 const DENY_CACHE: Duration = Duration::from_millis(300);
 
+/// `login.hook.outage.cache.ms`. Half of the plans have none, so that the other times are checked exactly.
+fn outage_cache(plan: SecurePlan) -> Duration {
+    Duration::from_secs(3) * u32::from(!plan.hook_super_users)
+}
+
 /// The service of each broker, in the order of their numbers.
 type Services = RefCell<Vec<Arc<SimLoginService>>>;
 
 /// The settings that the brokers need for the hook.
-pub fn broker_settings(plan: SecurePlan) -> [(&'static str, String); 6] {
+pub fn broker_settings(plan: SecurePlan) -> [(&'static str, String); 8] {
     let ms = |duration: Duration| duration.as_millis().to_string();
     [
         ("login.hook.url", "http://localhost/login".to_owned()),
@@ -44,6 +49,8 @@ pub fn broker_settings(plan: SecurePlan) -> [(&'static str, String); 6] {
         ("login.hook.max.calls", "2".to_owned()),
         ("login.hook.allow.cache.ms", ms(ALLOW_CACHE)),
         ("login.hook.deny.cache.ms", ms(DENY_CACHE)),
+        ("login.hook.outage.cache.ms", ms(outage_cache(plan))),
+        ("login.hook.recheck.ms", "700".to_owned()),
         (
             "login.hook.allow.super.users",
             plan.hook_super_users.to_string(),
@@ -239,9 +246,12 @@ impl HookDevice {
     /// The allows or the denials that were made during `attempt`, or may have been cached at its start.
     fn usable_verdicts(&self, attempt: &Attempt, allows: bool) -> Vec<Verdict> {
         let mut verdicts = self.service(attempt.node).verdicts(&attempt.credentials);
+        let mut earlier = verdicts.iter().filter(|it| it.at < attempt.sent_at);
+        let last_at = earlier.next_back().map(|verdict| verdict.at);
         verdicts.retain(|verdict| {
             let cached = match verdict.lifetime {
                 _ if !allows => DENY_CACHE,
+                _ if Some(verdict.at) == last_at => outage_cache(self.plan).max(ALLOW_CACHE),
                 lifetime => lifetime.map_or(ALLOW_CACHE, |lifetime| ALLOW_CACHE.min(lifetime)),
             };
             let age = self.awake_since(attempt.node, verdict.at, attempt.sent_at);

@@ -1,14 +1,16 @@
 //! Remembers the decisions of the login hook for a time.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use highwater_metadata::acl::HookLogin;
 use highwater_metadata::settings::LoginHookSettings;
 use highwater_runtime::{LruCache, MemoryAccount};
 use highwater_types::MemoryKind;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-use super::{Decision, HookRequest};
+use super::Decision;
 
 /// The memory of an entry without its principal: the key in two trees, and the value.
 const ENTRY_BYTES: usize = 256;
@@ -16,8 +18,8 @@ const ENTRY_BYTES: usize = 256;
 /// A keyed digest of a request. A client cannot compute one, so a lookup's time reveals no key.
 pub(super) type Key = [u8; 32];
 
-/// Decisions with the time at which they become stale, on the monotonic clock.
-type Entries = LruCache<Key, (Decision, Duration)>;
+/// Decisions with the times at which they were made and become stale, on the monotonic clock.
+type Entries = LruCache<Key, (Decision, Range<Duration>)>;
 
 /// The recent decisions. The settings are static, so none outlives them.
 pub(super) struct DecisionCache {
@@ -28,6 +30,8 @@ pub(super) struct DecisionCache {
     denied: Entries,
     allowed_for: Duration,
     denied_for: Duration,
+    /// How long an allow counts while the service fails.
+    outage_time: Duration,
 }
 
 impl DecisionCache {
@@ -46,26 +50,37 @@ impl DecisionCache {
             denied: entries(1),
             allowed_for: Duration::from_millis(settings.allow_cache_ms),
             denied_for: Duration::from_millis(settings.deny_cache_ms),
+            outage_time: Duration::from_millis(settings.outage_cache_ms),
         }
     }
 
     /// Covers the bytes that the service gets, and therefore all that it can decide on.
-    pub(super) fn key_of(&self, request: &HookRequest<'_>) -> Key {
+    pub(super) fn key_of(&self, login: &HookLogin) -> Key {
         let mut mac =
             Hmac::<Sha256>::new_from_slice(&self.secret).expect("HMAC accepts a key of any length");
-        mac.update(request.to_json().expose());
+        mac.update(login.body.expose());
         mac.finalize().into_bytes().into()
     }
 
     pub(super) fn get(&self, key: Key, now: Duration) -> Option<Decision> {
         [&self.denied, &self.allowed]
             .into_iter()
-            .find_map(|entries| entries.get(key).filter(|(_, stale_at)| now < *stale_at))
+            .find_map(|entries| entries.get(key).filter(|(_, valid)| now < valid.end))
             .map(|(decision, _)| decision)
+    }
+
+    /// The last decision, if that was an allow that counts while the service fails.
+    pub(super) fn last_allow(&self, key: Key, now: Duration) -> Option<Decision> {
+        let (decision, valid) = self.allowed.get(key)?;
+        (decision != Decision::Deny && now < valid.start + self.outage_time).then_some(decision)
     }
 
     /// Adds a decision that was made at `now`.
     pub(super) fn insert(&self, key: Key, decision: &Decision, now: Duration) {
+        if self.allowed.get(key).is_some() {
+            self.allowed
+                .insert(key, (Decision::Deny, now..now), ENTRY_BYTES);
+        }
         let (entries, time, principal_len) = match decision {
             Decision::Deny => (&self.denied, self.denied_for, 0),
             Decision::Allow {
@@ -80,7 +95,7 @@ impl DecisionCache {
             }
         };
         if !time.is_zero() {
-            let entry = (decision.clone(), now + time);
+            let entry = (decision.clone(), now..now + time);
             entries.insert(key, entry, ENTRY_BYTES + principal_len);
         }
     }

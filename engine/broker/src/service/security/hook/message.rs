@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use highwater_metadata::acl::Identity;
+use highwater_metadata::acl::{HookLogin, Identity};
 use highwater_metadata::settings::Interface;
 use highwater_metadata::{USER_NAME_BYTES_MAX, Users};
 use highwater_types::Secret;
@@ -37,7 +37,12 @@ struct RequestBody<'a> {
 }
 
 impl HookRequest<'_> {
-    pub(super) fn to_json(&self) -> Secret<Vec<u8>> {
+    pub(crate) fn encode(&self) -> HookLogin {
+        let (user, body) = (self.user.to_owned(), self.to_json());
+        HookLogin { user, body }
+    }
+
+    fn to_json(&self) -> Secret<Vec<u8>> {
         let password = *self.password.expose();
         let (password, password_encoding) = match str::from_utf8(password) {
             Ok(text) if !text.contains(char::is_control) => (text.into(), "utf-8"),

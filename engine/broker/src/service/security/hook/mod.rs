@@ -10,9 +10,11 @@ mod cache;
 mod calls;
 mod message;
 
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use highwater_metadata::acl::HookLogin;
 use highwater_runtime::metrics::{Counter, Histogram};
 use highwater_runtime::task::{LocalBoxFuture, Permit, Semaphore, timeout};
 use highwater_runtime::{Lock, LogLimiter, Runtime, warn};
@@ -114,16 +116,28 @@ impl LoginHook {
         (self.runtime.mono() < failed_at + FAILURE_REPORTED_FOR).then_some(why)
     }
 
-    /// The service's decision on `request`. `None` if there is none in time.
-    pub(super) async fn decide(&self, request: &HookRequest<'_>) -> Option<Decision> {
-        let key = self.cache.key_of(request);
-        let decided = timeout(&self.runtime, self.wait_max, self.obtain(key, request)).await;
-        let decision = decided.flatten();
+    /// The decision on `login` from `address`. While the service fails, a recent allow counts.
+    pub(super) async fn decide(&self, login: &HookLogin, address: IpAddr) -> Option<Decision> {
+        let decision = self.ask(login, address).await.or_else(|| {
+            self.recent_failure()?;
+            let allowed = self
+                .cache
+                .last_allow(self.cache.key_of(login), self.runtime.mono());
+            allowed.inspect(|_| self.runtime.mark("login-hook.allowed-during-outage"))
+        });
         plant!("login-hook-allows-on-failure" => let decision = decision.or(Some(Decision::Allow {
             principal: None,
             expires_at: None,
         })));
         decision
+    }
+
+    /// The service's present decision. `None` if there is none in time.
+    pub(super) async fn ask(&self, login: &HookLogin, address: IpAddr) -> Option<Decision> {
+        let obtained = self.obtain(self.cache.key_of(login), login, address);
+        timeout(&self.runtime, self.wait_max, obtained)
+            .await
+            .flatten()
     }
 
     /// Logs that a login which the service allowed is rejected: the operator must act.
@@ -133,7 +147,7 @@ impl LoginHook {
         }
     }
 
-    async fn obtain(&self, key: Key, request: &HookRequest<'_>) -> Option<Decision> {
+    async fn obtain(&self, key: Key, login: &HookLogin, address: IpAddr) -> Option<Decision> {
         // A call starts only if it has its whole timeout left. Under overload, all calls would
         // otherwise start just before their logins give up, and none would finish.
         let start_by = self.runtime.mono() + self.wait_max - self.call_timeout;
@@ -144,9 +158,9 @@ impl LoginHook {
             }
             match self.calls.join(key) {
                 Role::Caller(call) => {
-                    let _permit = self.await_turn(request, start_by).await?;
+                    let _permit = self.await_turn(address, start_by).await?;
                     // Boxed, so that it adds nothing to the logins that wait.
-                    let decision = Box::pin(self.call(request)).await;
+                    let decision = Box::pin(self.call(login)).await;
                     if let Some(decision) = &decision {
                         self.cache.insert(key, decision, self.runtime.mono());
                     }
@@ -163,26 +177,25 @@ impl LoginHook {
     }
 
     /// Waits until `deadline` for a permit. The addresses of the waiting clients take turns.
-    async fn await_turn(&self, request: &HookRequest<'_>, deadline: Duration) -> Option<Permit> {
-        let address = Principal::address(request.address);
+    async fn await_turn(&self, address: IpAddr, deadline: Duration) -> Option<Permit> {
+        let owner = Principal::address(address);
         let limit = deadline.saturating_sub(self.runtime.mono());
-        let permit = timeout(&self.runtime, limit, self.permits.acquire_for(&address)).await;
+        let permit = timeout(&self.runtime, limit, self.permits.acquire_for(&owner)).await;
         if permit.is_none() && self.overload_log.allows(self.runtime.mono()) {
             warn!(
                 self.runtime,
-                "a login from {} has waited too long for the login hook; the client can retry. Make \
-                 the service faster, or raise login.hook.max.calls",
-                request.address
+                "a login from {address} has waited too long for the login hook; the client can retry. Make \
+                 the service faster, or raise login.hook.max.calls"
             );
         }
         permit
     }
 
-    async fn call(&self, request: &HookRequest<'_>) -> Option<Decision> {
+    async fn call(&self, login: &HookLogin) -> Option<Decision> {
         let (started_at, limit_ms) = (self.runtime.mono(), self.call_timeout.as_millis());
         let response = match self.service.get() {
             Some(service) => {
-                let posted = service.post(request.to_json());
+                let posted = service.post(login.body.clone());
                 let response = timeout(&self.runtime, self.call_timeout, posted).await;
                 response.unwrap_or_else(|| {
                     Err(format!(
