@@ -140,7 +140,8 @@ def test_no_consumer_or_stored_session_skips_a_record_after_a_restore(launcher, 
     for broker in nodes.brokers.values():
         shutil.rmtree(broker.data)
 
-    restored = history.nodes = launcher.cluster(3, settings, listeners=LISTENERS)
+    # The backup has a user, and no listener here requires a login.
+    restored = history.nodes = launcher.cluster(3, settings | {"authorizer.enable": "false"}, listeners=LISTENERS)
     source = store.sizes()
     if kind == "encrypted":
         assert store.sizes("/tier-") and not any(b"alice" in store.get(key) for key in store.sizes("0" * 32))

@@ -445,3 +445,25 @@ fn a_plain_backup_beside_encrypted_ones_is_restored_only_by_its_id() {
     );
     fixture.restore("plain", &format!("--backup {id}"), 0);
 }
+
+#[test]
+fn a_restore_with_users_and_no_acls_needs_one_listener_with_logins() {
+    let fixture = Fixture::new();
+    let old = fixture.source("");
+    with_input(
+        &old,
+        "user set alice --new-password-file /dev/stdin",
+        "secret",
+    );
+    command(&old, "backup create");
+    fixture.restore("new/data", "", 0);
+    let dir = PathBuf::from(fixture.path("new"));
+    let output = Broker::command(&dir, "127.0.0.1:0", &[])
+        .output()
+        .expect("it starts");
+    assert_eq!(output.status.code(), Some(2));
+    assert_has(&String::from_utf8_lossy(&output.stderr), "has users");
+    let mixed = words("--mqtt 127.0.0.1:0 -clistener.security.protocol.map=MQTT:SASL_PLAINTEXT");
+    let new = Broker::start(&dir, &mixed);
+    assert_eq!(consume(&new, "t"), "ab");
+}

@@ -86,7 +86,7 @@ impl Instance {
         dir: &str,
     ) -> Result<(Self, NodeInfo), NodeError> {
         retention_settings::check(runtime.disk(), &plan.settings, dir)?;
-        let protection = Protection::of(&plan.settings, plan.listeners.requires_logins());
+        let protection = Protection::of(&plan.settings, &plan.listeners);
         protection.check(runtime.disk(), &plan.settings, dir)?;
         // Bind before recovery, so that a port in use is reported before the directory is modified.
         let (mut listeners, mut bound) = plan.listeners.bind(false).await?;

@@ -9,6 +9,7 @@ use highwater_metadata::settings::{Layers, StaticSettings};
 use highwater_runtime::{Disk, Runtime};
 
 use crate::NodeError;
+use crate::listeners::ListenerPlan;
 
 /// The name of the [`Protection`] of the last startup.
 const FILE: &str = "secured";
@@ -18,28 +19,31 @@ const AUTHORIZER: &str = "authorizer.enable";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Protection {
     None,
+    /// Some listener requires a login. This is all that a backup with users says about its cluster.
+    Users,
+    /// Each listener for Kafka or MQTT clients requires a login.
     Logins,
     Acls,
 }
 
 impl Protection {
-    /// `requires_logins` is whether each listener for Kafka or MQTT clients does.
-    pub(crate) fn of(settings: &StaticSettings, requires_logins: bool) -> Self {
+    pub(crate) fn of(settings: &StaticSettings, listeners: &ListenerPlan) -> Self {
         let security = Layers::of_statics(settings).broker_settings().security;
-        Self::strongest(security.has_authorizer, requires_logins)
-    }
-
-    fn strongest(has_acls: bool, has_logins: bool) -> Self {
-        match (has_acls, has_logins) {
-            (true, _) => Self::Acls,
-            (false, true) => Self::Logins,
-            (false, false) => Self::None,
+        if security.has_authorizer {
+            Self::Acls
+        } else if listeners.requires_logins() {
+            Self::Logins
+        } else if listeners.has_logins() {
+            Self::Users
+        } else {
+            Self::None
         }
     }
 
     fn name(self) -> &'static str {
         match self {
             Self::None => "",
+            Self::Users => "users",
             Self::Logins => "logins",
             Self::Acls => "ACLs",
         }
@@ -47,8 +51,10 @@ impl Protection {
 
     fn stored(disk: &Disk) -> Self {
         let content = disk.read(FILE).unwrap_or_default();
-        let is_named = |it: Self| content == it.name().as_bytes();
-        Self::strongest(is_named(Self::Acls), is_named(Self::Logins))
+        [Self::Users, Self::Logins, Self::Acls]
+            .into_iter()
+            .find(|it| content == it.name().as_bytes())
+            .unwrap_or(Self::None)
     }
 
     /// Checks that this is no weaker than what [`Protection::store`] has recorded, unless `settings` say so.
@@ -63,16 +69,25 @@ impl Protection {
             return Ok(());
         }
         Err(NodeError::usage(format!(
-            "the data in {dir} is protected by {}, and with these settings a client could read and change \
+            "the data in {dir} {}, and with these settings a client could read and change \
              all of it. Start the broker with its settings, or once with -c {AUTHORIZER}=false.",
-            stored.name()
+            match stored {
+                Self::Users => "has users".to_owned(),
+                _ => format!("is protected by {}", stored.name()),
+            }
         )))
     }
 
     /// Records this for [`Protection::check`]. A full disk must not prevent the startup, so errors are ignored.
     pub(crate) async fn store(self, runtime: &Runtime) {
-        if Self::stored(runtime.disk()) != self {
-            let _ = runtime.disk().publish(FILE, self.name().into()).await;
+        // With one open listener and no ACLs, a client can do everything already.
+        let kept = if self == Self::Users {
+            Self::None
+        } else {
+            self
+        };
+        if Self::stored(runtime.disk()) != kept {
+            let _ = runtime.disk().publish(FILE, kept.name().into()).await;
         }
     }
 }
@@ -86,8 +101,12 @@ pub fn mark_secured(dir: &Path, metadata: &MetadataState) -> io::Result<()> {
     let has_users = metadata
         .users()
         .is_some_and(|it| it.names().next().is_some());
-    match Protection::strongest(metadata.acls().iter().next().is_some(), has_users) {
-        Protection::None => Ok(()),
-        protection => std::fs::write(dir.join(FILE), protection.name()),
-    }
+    let protection = if metadata.acls().iter().next().is_some() {
+        Protection::Acls
+    } else if has_users {
+        Protection::Users
+    } else {
+        return Ok(());
+    };
+    std::fs::write(dir.join(FILE), protection.name())
 }
