@@ -78,7 +78,7 @@ def test_wrong_settings_are_rejected_with_their_reason_and_no_secret_is_shown(la
     shown["the dump"] = run(binary, "log", "dump", broker.data, "--records")
     for where in ("DescribeConfigs", "the log", "the audit topic"):
         assert SECRET_SETTING in shown[where], f"{where} does not have the setting at all"
-    run(binary, "export", "--data-dir", broker.data, "--kafka-log-dir", unused)
+    run(binary, "export", "--data-dir", broker.data, "--kafka-log-dir", unused, "--force")
     shown |= {path: path.read_text("latin-1") for path in unused.rglob("*") if path.is_file()}
     shown |= {key: store.get(key).decode("latin-1") for key in store.sizes()}
     for where, text in shown.items():
