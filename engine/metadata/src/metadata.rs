@@ -161,7 +161,7 @@ struct RunOptions {
     /// The broker whose session the command changes. Its lease or a failover depends on the command, which
     /// therefore waits for leaders only for a quarter of the session timeout.
     session: Option<BrokerId>,
-    /// Whether it only follows an operator's wish, so that it fails if a leader cannot be prepared.
+    /// Whether it only follows an operator's request, so that it fails if a leader cannot be prepared.
     is_optional: bool,
 }
 

@@ -106,7 +106,7 @@ impl Metadata {
             let mut names = security
                 .super_users
                 .iter()
-                .filter_map(|it| it.strip_prefix("User:"));
+                .filter_map(|principal| principal.strip_prefix("User:"));
             names.any(|name| state.users().unwrap_or(&initial).contains(name))
         };
         // A super user with a certificate or a token keeps its rights.

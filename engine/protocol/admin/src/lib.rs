@@ -92,6 +92,19 @@ fn framed(put: &dyn Fn(&mut Output)) -> Vec<Bytes> {
     out.into_parts()
 }
 
+/// A tagged field of a SCRAM credential. In DescribeUserScramCredentials it is the salt, which any login
+/// also shows. In an upsertion it is the password, salted with that: if it is the present one, the
+/// credential stays.
+pub const PRESENT_SALT_TAG: i32 = 0x4858;
+
+/// A tagged field of a setting in IncrementalAlterConfigs for all brokers: the byte 0 if the setting must
+/// be unset, or 1 and the value that it must have. Otherwise the error is INVALID_UPDATE_VERSION.
+pub const EXPECTED_VALUE_TAG: i32 = 0x4859;
+
+/// A user property of an MQTT CONNECT. If the client id has a stored session or a will, the broker changes
+/// nothing, and responds with the reason code 0x83.
+pub const IF_UNUSED_PROPERTY: &str = "highwater.if-unused";
+
 #[cfg(test)]
 mod tests {
     use highwater_protocol_peer::PeerRejection;
@@ -127,16 +140,3 @@ mod tests {
         }
     }
 }
-
-/// A tagged field of a SCRAM credential. In DescribeUserScramCredentials it is the salt, which any login
-/// also shows. In an upsertion it is the password, salted with that: if it is the present one, the
-/// credential stays.
-pub const PRESENT_SALT_TAG: i32 = 0x4858;
-
-/// A tagged field of a setting in IncrementalAlterConfigs for all brokers: the byte 0 if the setting must
-/// be unset, or 1 and the value that it must have. Otherwise the error is INVALID_UPDATE_VERSION.
-pub const EXPECTED_VALUE_TAG: i32 = 0x4859;
-
-/// A user property of an MQTT CONNECT. If the client id has a stored session or a will, the broker changes
-/// nothing, and responds with the reason code 0x83.
-pub const IF_UNUSED_PROPERTY: &str = "highwater.if-unused";

@@ -126,7 +126,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ("sasl.server.max.receive.size", OneOf(&["1024"])),
     ("producer.eviction.min.idle.ms sasl.enabled.mechanisms", Planned),
     ("login.hook.allow.cache.ms login.hook.allow.super.users login.hook.deny.cache.ms
-         login.hook.max.calls login.hook.timeout.ms login.hook.url", Planned),
+         login.hook.max.calls login.hook.outage.cache.ms login.hook.recheck.ms login.hook.timeout.ms
+         login.hook.url", Planned),
     ("link.deletion.delay.ms", Not("only the seeds with links draw it")),
     ("login.hook.authorization login.hook.truststore.location", Not("the simulated login hook has neither HTTP nor TLS")),
     // The bounds of a group's own settings.
@@ -159,7 +160,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          sasl.oauthbearer.expected.issuer sasl.oauthbearer.jwks.endpoint.refresh.ms
          sasl.oauthbearer.jwks.endpoint.url sasl.oauthbearer.sub.claim.name
          security.inter.broker.protocol ssl.client.auth ssl.key.location ssl.keystore.location
-         ssl.max.record.bytes ssl.openssl.ciphers ssl.openssl.min.version ssl.provider
+         ssl.max.record.bytes ssl.openssl.ciphers ssl.openssl.min.version ssl.openssl.subject.format
+         ssl.provider
          ssl.crl.location ssl.principal.mapping.rules ssl.truststore.location mqtt.bridge.files.dir",
         Not("TLS, OAUTHBEARER and password files are not simulated"),
     ),

@@ -17,7 +17,7 @@ impl Security {
     /// Starts the task that does so every `login.hook.recheck.ms`, if there is a hook.
     pub fn start_rechecks(self: &Arc<Self>) {
         let settings = self.settings.login_hook.as_ref();
-        let Some(interval_ms) = settings.map(|it| it.recheck_ms).filter(|ms| *ms > 0) else {
+        let Some(interval_ms) = settings.map(|hook| hook.recheck_ms).filter(|ms| *ms > 0) else {
             return;
         };
         let (security, runtime) = (Arc::downgrade(self), self.runtime.clone());
@@ -41,7 +41,7 @@ impl Security {
             let checks = stream::iter(&page).map(|connection| self.recheck(hook, connection));
             let closed = checks
                 .buffer_unordered(calls_max)
-                .filter(|it| std::future::ready(*it));
+                .filter(|is_closed| std::future::ready(*is_closed));
             closed_count += closed.count().await;
             if next.is_none() {
                 break;

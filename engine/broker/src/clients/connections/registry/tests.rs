@@ -85,6 +85,6 @@ fn a_page_has_only_logged_in_connections_after_the_cursor() {
 
 #[test]
 fn an_entry_is_small() {
-    // 24 of these bytes are the key of a token, by which a revocation finds the connection.
-    assert!(size_of::<ClientConnection>() <= 136);
+    // 32 of these bytes are the key of a token and the login of the hook, by which a revocation finds the connection.
+    assert!(size_of::<ClientConnection>() <= 144);
 }
