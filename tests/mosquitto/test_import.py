@@ -195,6 +195,37 @@ def test_a_site_keeps_its_users_listeners_bridge_messages_and_sessions(launcher,
     office.expect([])
 
 
+SUBJECTS = ["/C=DE/L=Köln/CN=lamp", "/CN=lamp/emailAddress=a@example.org", "/C=DE/O= A, B\\+C=1 /CN=#1;<\"2\">x", "/O=#/CN=a+OU=b+UID=c",
+            "/street=Main 1/serialNumber=7/GN=Ann/SN=李/DC=org/x121Address=12/jurisdictionC=DE"]
+
+
+@each_successor
+def test_the_rules_for_a_subject_apply_to_the_same_certificate(launcher, successor):
+    directory, port = launcher.directory, reserve_port()
+    root = issue(directory, "root", extension=CA)
+    server = issue(directory, "localhost", root, HOST)
+    devices = [issue(directory, f"device-{number}", root, subject=subject) for number, subject in enumerate(SUBJECTS)]
+    rules = []
+    for number, device in enumerate(devices):
+        name = run("openssl", "x509", "-in", device, "-noout", "-subject", "-nameopt", "RFC2253").removeprefix("subject=").strip()
+        rules += [f"user {name}", f"topic write own/{number}", "topic write open/#", "topic deny open/secret"]
+    (directory / "acl").write_text("\n".join(rules) + "\n")
+    site = Site(launcher, ["allow_anonymous true", f"acl_file {directory}/acl", f"listener {port} 127.0.0.1", f"certfile {server}",
+                           f"keyfile {server}", f"cafile {root}", "require_certificate true", "use_subject_as_username true"]).start()
+    site.stop_mosquitto()
+
+    site.replace_with(successor)
+
+    for number, device in enumerate(devices):
+        client = over_tls(port, root, device)
+        assert client.connect(f"device-{number}") == 0
+        denied = []
+        for topic in ("open/other", "open/secret", f"own/{number}", f"own/{number + 1}"):
+            client.send(wire.publish(Message(topic), 1))
+            denied.append(client.response("PUBACK").reasons == [0x87])
+        equal(denied, [False, True, False, True], f"what is denied to {SUBJECTS[number]}")
+
+
 @each_successor
 def test_each_session_gets_its_own_queue_and_nothing_else(launcher, successor):
     site = Site(launcher, ["allow_anonymous true", "max_queued_messages 50", "queue_qos0_messages true"]).start()

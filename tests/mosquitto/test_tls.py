@@ -30,11 +30,11 @@ REQUEST, ACKS_BYTES = b"\x10\x0d\0\4MQTT\4\2\0\0\0\1d" b"\x82\6\0\1\0\1#\0", 9
 each_library = pytest.mark.parametrize("library", ["rustls", "openssl", "mosquitto"])
 
 
-def issue(directory, name, issuer=None, extension=None, key="prime256v1"):
+def issue(directory, name, issuer=None, extension=None, key="prime256v1", subject=None):
     """Writes a certificate and its key to one file. Without an extension, OpenSSL 3.0 issues X.509 version 1."""
     path, extensions = directory / f"{name}.pem", directory / "extensions"
     algorithm = [key] if key.startswith("rsa") else ["ec", "-pkeyopt", f"ec_paramgen_curve:{key}"]
-    request = run("openssl", "req", "-newkey", *algorithm, "-nodes", "-keyout", path, "-subj", f"/CN={name}")
+    request = run("openssl", "req", "-newkey", *algorithm, "-nodes", "-keyout", path, "-utf8", "-subj", subject or f"/CN={name}")
     extensions.write_text(extension or "")
     certificate = run("openssl", "x509", "-req", *(["-CA", issuer] if issuer else ["-key", path]),
                       *(["-extfile", extensions] if extension else []), input=request)

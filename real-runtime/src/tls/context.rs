@@ -27,6 +27,7 @@ use super::revocation::{Revocations, RevokedSet};
 use super::rustls_connection::RustlsConnection;
 use super::session::Session;
 use super::stream::TlsStream;
+use super::subject::openssl_subject_of;
 use crate::net::Counted;
 
 /// How long before its end a certificate causes a warning, unless that is more than a fifth of its
@@ -191,8 +192,14 @@ impl TlsContext {
             }
             Config::OpenSsl(context) => Session::new(context.accept()?, record_len)?,
         };
-        Ok(TlsStream::new(socket, session, Some(counted))
-            .with_revocations(self.revocations.clone()))
+        let stream = TlsStream::new(socket, session, Some(counted))
+            .with_revocations(self.revocations.clone());
+        Ok(match &self.settings.openssl {
+            Some(openssl) if openssl.has_openssl_subjects => {
+                stream.with_subject_format(openssl_subject_of)
+            }
+            _ => stream,
+        })
     }
 
     /// Completes a handshake with the broker at `addr` (`host:port`), whose certificate must have

@@ -7,7 +7,7 @@ use super::session::RECORD_BYTES;
 
 /// Formats the subject of a certificate in DER.
 pub fn subject(input: &[u8]) -> bool {
-    super::subject::subject_of(input).is_ok()
+    super::subject::subject_of(input).is_ok() && super::subject::openssl_subject_of(input).is_ok()
 }
 
 /// Reads the record size limit from a client's first bytes. Returns whether it has one.

@@ -241,3 +241,9 @@ fn parse_certificates(file: &PemFile) -> Result<Vec<X509>, TlsFileError> {
 fn rejected(file: &PemFile) -> impl Fn(ErrorStack) -> TlsFileError {
     move |error| file.error(format!("OpenSSL rejects it: {}", reasons(&error)))
 }
+
+/// What OpenSSL calls the attribute type with the dotted `oid`, if it knows it.
+pub(super) fn short_name(oid: &str) -> Option<&'static str> {
+    let nid = openssl::asn1::Asn1Object::from_str(oid).ok()?.nid();
+    (nid != openssl::nid::Nid::UNDEF).then(|| nid.short_name().ok())?
+}

@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use super::explain::explain;
 use super::revocation::{RevocationWatch, Revocations, chain_ids};
 use super::session::{BUFFER_BYTES, RECORD_BYTES, Session};
-use super::subject::subject_of;
+use super::subject::{SubjectFormat, subject_of};
 use crate::net::{Counted, net_error};
 
 /// How long a connection discards input after a failed handshake. Closing a socket with unread
@@ -47,6 +47,7 @@ pub(crate) struct TlsStream {
     /// Present if the context has a truststore.
     revocations: Option<Arc<Revocations>>,
     watch: OnceCell<Box<RevocationWatch>>,
+    subject_format: SubjectFormat,
 }
 
 impl TlsStream {
@@ -57,7 +58,13 @@ impl TlsStream {
             _counted: counted,
             revocations: None,
             watch: OnceCell::new(),
+            subject_format: subject_of,
         }
+    }
+
+    pub(super) fn with_subject_format(mut self, format: SubjectFormat) -> Self {
+        self.subject_format = format;
+        self
     }
 
     pub(super) fn with_revocations(mut self, revocations: Option<Arc<Revocations>>) -> Self {
@@ -77,7 +84,7 @@ impl TlsStream {
         let Some(own) = chain.first() else {
             return Ok(None);
         };
-        let subject = subject_of(&own.encoded)
+        let subject = (self.subject_format)(&own.encoded)
             .map_err(|error| NetError::Failed(format!("cannot parse its certificate: {error}")))?;
         let chain = chain_ids(&chain);
         if self.watch.get().is_none() {

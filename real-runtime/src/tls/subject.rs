@@ -1,11 +1,16 @@
-//! The subject of a certificate as Java's `X500Principal.getName` prints it, so that the ACLs and
-//! mapping rules of a Kafka cluster apply unchanged. Source: RFC 2253.
+//! The subject of a certificate as text. Java and OpenSSL both follow RFC 2253, but differ in the
+//! choices that it leaves, and the ACLs of Kafka and of mosquitto have the one or the other form.
 
 use std::fmt::Write as _;
 
 use highwater_truststore::Certificate;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::{self, Any, Encode, Tag, Tagged};
+
+use super::openssl_context::short_name;
+
+/// [`subject_of`] or [`openssl_subject_of`].
+pub(super) type SubjectFormat = fn(&[u8]) -> der::Result<String>;
 
 /// The attribute types that RFC 2253 names. All others are printed as their OID.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -20,7 +25,8 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
-/// The subject of the DER-encoded `certificate`, such as `CN=ann,O=Acme\, Inc.,C=US`.
+/// The subject of the DER-encoded `certificate` as Java's `X500Principal.getName` prints it, such as
+/// `CN=ann,O=Acme\, Inc.,C=US`.
 pub(super) fn subject_of(certificate: &[u8]) -> der::Result<String> {
     let certificate = Certificate::parse(certificate)?;
     let mut names = Vec::new();
@@ -81,6 +87,51 @@ fn escaped(text: &str) -> String {
         out.push(character);
     }
     out
+}
+
+/// The subject as `openssl x509 -nameopt RFC2253` prints it, such as `emailAddress=a@b,L=K\C3\B6ln`.
+pub(super) fn openssl_subject_of(certificate: &[u8]) -> der::Result<String> {
+    let certificate = Certificate::parse(certificate)?;
+    let mut names = Vec::new();
+    for name in certificate.fields.subject().iter_rdn() {
+        let mut attributes: Vec<String> = name
+            .iter()
+            .map(openssl_attribute)
+            .collect::<der::Result<_>>()?;
+        attributes.reverse();
+        names.push(attributes.join("+"));
+    }
+    names.reverse();
+    Ok(names.join(","))
+}
+
+fn openssl_attribute(attribute: &AttributeTypeAndValue) -> der::Result<String> {
+    let (oid, value) = (attribute.oid.to_string(), &attribute.value);
+    let name = short_name(&oid);
+    let text = match value.tag() {
+        Tag::NumericString | Tag::VisibleString => String::from_utf8(value.value().to_vec()).ok(),
+        _ => text_of(value),
+    };
+    let mut printed = format!("{}=", name.unwrap_or(&oid));
+    let Some(text) = text.filter(|_| name.is_some()) else {
+        printed.push('#');
+        printed.extend(value.to_der()?.iter().map(|byte| format!("{byte:02X}")));
+        return Ok(printed);
+    };
+    for (at, byte) in text.bytes().enumerate() {
+        let is_last = at + 1 == text.len();
+        let is_special = match byte {
+            b' ' => at == 0 || is_last,
+            b'#' => at == 0 && !is_last,
+            _ => br#",+"<>;\"#.contains(&byte),
+        };
+        match byte {
+            b' '..=b'~' if is_special => printed.extend(['\\', char::from(byte)]),
+            b' '..=b'~' => printed.push(char::from(byte)),
+            _ => write!(printed, "\\{byte:02X}").expect("a string accepts any write"),
+        }
+    }
+    Ok(printed)
 }
 
 #[cfg(test)]

@@ -44,3 +44,7 @@ impl OpenSslContext {
 pub(super) fn has_signed(_: &[u8], _: &[u8]) -> bool {
     false
 }
+
+pub(super) fn short_name(_oid: &str) -> Option<&'static str> {
+    None
+}

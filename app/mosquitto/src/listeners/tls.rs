@@ -49,9 +49,10 @@ impl<'s, 'a> Tls<'s, 'a> {
                 line,
                 "a rule in ssl.principal.mapping.rules; a common name with a comma is rejected",
             ),
-            (None, Some(line)) => {
-                context.keep(line, "the subject is the user name, as in RFC 2253")
-            }
+            (None, Some(line)) => context.keep(
+                line,
+                "the subject is the user name, with ssl.openssl.subject.format=openssl",
+            ),
             (None, None) => {}
         }
         Self {
@@ -81,6 +82,9 @@ impl<'s, 'a> Tls<'s, 'a> {
         };
         // It accepts the certificates and cipher suites that mosquitto does.
         listener.set(context, "ssl.provider", "openssl");
+        if matches!(self.user_names, Some(UserNames::Subject)) {
+            listener.set(context, "ssl.openssl.subject.format", "openssl");
+        }
         let (ca_file, ca_path) = (self.section.get("cafile"), self.section.get("capath"));
         let trusted = Certificates::read(context, ca_file, ca_path);
         let mut chain = Certificates::read(context, Some(certificate), None);

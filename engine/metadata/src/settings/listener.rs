@@ -210,6 +210,8 @@ pub struct OpenSslSettings {
     pub ciphers: Option<String>,
     /// `ssl.openssl.min.version`.
     pub min_version: Option<String>,
+    /// `ssl.openssl.subject.format` is `openssl`.
+    pub has_openssl_subjects: bool,
 }
 
 /// Whether clients present certificates.

@@ -129,6 +129,13 @@ pub static LISTENER_KEYS: &[Key] = &[
     )
     .at_start(),
     key(
+        "ssl.openssl.subject.format",
+        Kind::Choice { supported: &["java", "openssl"] },
+        None,
+        "How the subject of a client certificate is written: `java` as in Kafka, which is the default, or `openssl` as in mosquitto. It needs `ssl.provider=openssl`.",
+    )
+    .at_start(),
+    key(
         "ssl.principal.mapping.rules",
         Kind::PrincipalMapping,
         Some("DEFAULT"),

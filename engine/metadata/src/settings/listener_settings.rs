@@ -254,6 +254,8 @@ impl StaticSettings {
         let settings = OpenSslSettings {
             ciphers: value("ssl.openssl.ciphers")?,
             min_version: value("ssl.openssl.min.version")?,
+            has_openssl_subjects: value("ssl.openssl.subject.format")?.as_deref()
+                == Some("openssl"),
         };
         Ok(is_selected.then_some(settings))
     }

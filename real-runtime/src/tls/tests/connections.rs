@@ -139,6 +139,7 @@ impl Files {
             openssl: (kind == Kind::OpenSslListener).then_some(OpenSslSettings {
                 ciphers: None,
                 min_version: None,
+                has_openssl_subjects: false,
             }),
         }
     }
