@@ -42,15 +42,20 @@ pub fn with(client: &mut Client, definition: &str, is_new: bool) -> Result<Chang
     // A comma would start another bridge.
     let definition = definition.replace(',', "%2C");
     let parsed: BridgeDefinition = definition.parse()?;
-    check_rights(client, &parsed)?;
-    let name = parsed.name;
+    let name = parsed.name.clone();
     let mut all = definitions(client)?;
     match all.iter_mut().find(|it| name_of(it) == name) {
         Some(_) if is_new => return Err(AdminError::BridgeExists(name)),
         Some(old) => *old = definition,
         None => all.push(definition),
     }
-    Ok((SETTING.to_owned(), Some(all.join(","))))
+    let change = (SETTING.to_owned(), Some(all.join(",")));
+    if let Err(error) = check_rights(client, &parsed) {
+        // A caller who may not change bridges at all is told that instead.
+        client.validate_configs(ConfigResource::AllBrokers, &[change])?;
+        return Err(error);
+    }
+    Ok(change)
 }
 
 /// The change that removes the bridge `name`.
