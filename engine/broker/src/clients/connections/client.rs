@@ -44,7 +44,8 @@ pub struct ClientInfo {
     /// The MQTT client id, or that of the first Kafka request.
     pub client_id: Option<Arc<str>>,
     pub(super) credential: Option<CredentialId>,
-    pub(super) token_key: Option<TokenKey>,
+    /// On the heap, so that the many connections without a token stay small.
+    pub(super) token_key: Option<Arc<TokenKey>>,
     pub(crate) hook_login: Option<Arc<HookLogin>>,
 }
 

@@ -117,7 +117,7 @@ impl Connections {
     /// Binds `connection`, which has logged in as the same user, to the credential of `who`.
     pub fn reauthenticate(&self, connection: &ClientConnection, who: &Identity) {
         connection.update(|info| {
-            (info.credential, info.token_key) = (who.credential, who.token_key);
+            (info.credential, info.token_key) = (who.credential, who.token_key.map(Arc::new));
             info.hook_login.clone_from(&who.hook_login);
         });
         // A change since the password check did not find this connection.
@@ -238,9 +238,11 @@ impl Connections {
         let Some(user) = client.principal.user_name() else {
             return false;
         };
-        let status = self
-            .revocations
-            .status(user, client.credential, client.token_key);
+        let status = self.revocations.status(
+            user,
+            client.credential,
+            client.token_key.as_deref().copied(),
+        );
         if let CredentialStatus::Replaced(end_ms) = status {
             self.grace_ends
                 .lock()

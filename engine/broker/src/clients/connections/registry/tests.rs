@@ -85,6 +85,5 @@ fn a_page_has_only_logged_in_connections_after_the_cursor() {
 
 #[test]
 fn an_entry_is_small() {
-    // 32 of these bytes are the key of a token and the login of the hook, by which a revocation finds the connection.
-    assert!(size_of::<ClientConnection>() <= 144);
+    assert!(size_of::<ClientConnection>() <= 136);
 }
