@@ -75,7 +75,7 @@ fn a_failure_report_has_the_property_and_the_replay_command() {
 
 #[test]
 fn the_planted_bug_of_the_readme_is_found_by_its_seed() {
-    // If a change to the random draws breaks this, choose a new seed for README.md and
+    // If a change to the random draws breaks this, choose a new seed for getting-started.md and
     // docs/contributors/simulation.md, and update the output that they quote.
     let (print, mutant) = (false, Mutant::named("truncates-to-high-watermark"));
     let failure = run(1_000_007, Options { print, mutant }).failure;
