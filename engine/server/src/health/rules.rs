@@ -62,7 +62,7 @@ fn assess_conflicts(foreign: &ForeignNodes, severity: Status, report: &mut Repor
         let message = format!(
             "{} in another cluster. {cause}. Each side may have records that the other lacks: stop the \
              side that clients must not use, and keep its data directories. See \"Two clusters\" in \
-             docs/operators/disaster-recovery.md.",
+             docs/operators/recovery.md.",
             named(&nodes)
         );
         report

@@ -1,7 +1,7 @@
 //! The loss of the quorum: an operator recovers the cluster from survivors on separate machines.
 //!
 //! A partition loses nothing if a survivor is in its ISR. With `stale`, the others may lose the records
-//! that no survivor knows to be committed (`docs/operators/disaster-recovery.md`).
+//! that no survivor knows to be committed (`docs/operators/recovery.md`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
