@@ -75,7 +75,6 @@ SECTIONS = {
         Line("fleet_crash", "cpu_s", "CPU until then", "s"),
     ],
 }
-LINES = [line for lines in SECTIONS.values() for line in lines]
 
 # As an entry of goals.PLOTS.
 PLOT = ("Broker CPU for a device that returns for one command, ms", "messages of other devices since it left", "cpu_ms",

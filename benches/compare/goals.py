@@ -17,7 +17,7 @@ class Line(typing.NamedTuple):
 
     @property
     def name(self):
-        """The name that explanations.toml uses."""
+        """Identifies the line, as in DISK_LIMITS."""
         return f"{self.row}.{self.figure}"
 
     @property
@@ -91,7 +91,7 @@ DELETION_LINES = [
     Line("deletion", "seconds", "time until the space is free", "s"),
 ]
 
-# The remaining lines are on the page of further benchmarks.
+# The remaining lines are those of the optional rows.
 CLUSTER_LINES = [line for name in ("bulk", "keyed") for line in produce(f"installed_cluster_{name}", name, at_least(0.7))]
 RESTART_LINES = [
     Line("restart_journal", "answered_ms", "restart after kill -9, 200 partitions", "ms", ("difference", "<=", 2000)),

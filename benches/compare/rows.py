@@ -271,12 +271,12 @@ def restart(bench):
             side.discard()
 
 
-# The rows of the main page. Those that share one warm Kafka are adjacent.
+# The default rows. Those that share one warm Kafka are adjacent.
 DEFAULT = (machine, journal_limits, start, mqtt.mqtt_publish, fleet.fleet_storm, installed.installed_bulk,
            installed.installed_saturating, installed.installed_keyed, installed.installed_compressed, compressed.compressed_catch_up,
            installed.installed_e2e, installed.produce_sync_many,
            tail, fetch, fetch_shared, tls, deletion, eviction_limit)
-# The rows of docs/users/benchmarks/more.md.
+# The optional rows of docs/users/benchmarks.md.
 MORE = (replication, restart, installed.device_writes, installed.restart_journal, installed.installed_cluster,
         installed.installed_perf_test, compressed.compressed_steady, produce, requests, e2e, e2e_loaded, fetch_cold, logs, packing, sweeps, produce_partitions)
 ROWS = {row.__name__: row for row in (*DEFAULT, *MORE, produce_sync, e2e_sync, transactions, compaction, acls, metrics,

@@ -1,9 +1,12 @@
-"""The pages for users: docs/users/benchmarks.md for the default rows, and benchmarks/more.md."""
+"""The page of results, docs/users/benchmarks.md."""
 
 import statistics
 
+import fleet_goals
 import goals
-from table import both, cell, cells, comparison, mqtt_publish_table, number, origin, render, run_of, run_table, values
+import journal_limits
+import machine
+from table import both, cell, cells, comparison, mqtt_publish_table, number, origin, render, run_of, run_table, runs_of, values
 
 # the first row of a table -> what the table measures
 WORKLOADS = {
@@ -25,10 +28,47 @@ WORKLOADS = {
     "tls_produce": "Producers write over TLS 1.3, and then one consumer reads the records.",
 }
 
+# Figures that results.json does not have. Update them by hand.
+SEPARATE_RESULTS = """\
+These figures are not part of the [runs](#runs), and are from earlier commits. The machine has two cores of an AMD EPYC, and ext4 on a virtual disk.
+
+| load | Highwater | `python3 benches/compare --rows` |
+|---|---|---|
+| a follower that is 5.4 GB behind catches up | 226 MB/s | `catch_up` |
+| 10,000 partitions on three brokers: memory of each, without mapped files | 52.6 MiB | `scale` |
+| the same: controller killed, until all partitions have leaders | 0.76 s | `scale` |
+| compaction of 1 GB with 1 million keys: CPU; additional memory | 6.2 s; 35 MiB | `compaction` |
+| restart after `kill -9`, with 10 GiB in 1,000 partitions | 1.0 to 1.6 s | `restart --restart-mb 10737` |
+
+**How long a partition is unavailable for writes after a fault of its leader** (`tests/run tests/ledgers/test_cluster.py -s --minutes 10 --seed 1`)
+
+| fault | median | maximum | samples |
+|---|---|---|---|
+| `kill -9` | 0.61 s | 1.27 s | 52 |
+| `kill -9` of the controller | 0.65 s | 0.82 s | 14 |
+| SIGSTOP for longer than the session timeout | 1.63 s | 2.33 s | 15 |
+| one-way network partition | 1.59 s | 2.20 s | 13 |
+| isolated from all other brokers | 1.45 s | 1.63 s | 12 |
+| all three killed | 1.22 s | 1.92 s | 6 |
+| a clean restart | 0.28 s | 0.56 s | 18 |
+
+In this test, clients refresh metadata every 500 ms and time out after 1.5 s, and brokers have `replica.lag.time.max.ms=2000`. With librdkafka's defaults, a producer
+waits up to a minute for a paused broker. With the broker's default, a one-way partition can delay acknowledgements for 10 s."""
+
+CAUSES = """\
+- **Producing with default settings.** Only Highwater waits for the disk, and it writes small batches twice. Three brokers on one disk therefore write every byte six times.
+- **Producing compressed batches.** Highwater writes the uncompressed records and packs them later, while Kafka stores only the batch. Writing less would need [another record format](../adr/0029-packed-segments.md).
+- **The p99 at full speed.** The serving threads, [write-back](../adr/0031-writeback.md) and the load generator share the cores, and a preempted thread waits for milliseconds.
+- **Fetching.** Kafka uses `sendfile`. Highwater [reads and verifies](../adr/0030-streamed-fetch.md) what it sends, and encodes uncompressed records. With the Java consumer, the client's JVM sets the pace.
+- **Deleting a topic.** Commits stall when the virtual machine returns freed page cache to its host, also [without a broker](#limits-of-the-machine).
+- **Logins with passwords.** On a CPU without SHA instructions, such as the 2 GHz Xeon, hashing 10,000 passwords takes longer than `connection.authentication.timeout.ms`. The clients succeed after retries.
+- **Retained messages.** A filter with `+` seeks twice for each value of that level, and each match is read from the log.
+- **New subscriptions.** Most of the written bytes are zeros, with which the journal fills its new files as it grows. A lower `journal.bytes` writes fewer."""
+
 
 def line_table(result, heading, lines, columns, compute):
     """One table, of which `compute` returns the `columns` for a line and its two lists of values."""
-    rows = [[f"{line.description}, {line.unit}", *compute(line, *both(result, line))] for line in lines if any(both(result, line))]
+    rows = [[", ".join(filter(None, [line.description, line.unit])), *compute(line, *both(result, line))] for line in lines if any(both(result, line))]
     workload = ["", WORKLOADS[lines[0].row]] if lines[0].row in WORKLOADS else []
     return ["", f"**{heading}** ({origin(result, {line.row for line in lines})})", *workload, *render(["", *columns], rows)]
 
@@ -47,6 +87,25 @@ def highwater_table(result, heading, lines):
     return line_table(result, heading, lines, ["Highwater"], lambda _, ours, theirs: [cell(ours)])
 
 
+def fleet_tables(result):
+    tables = []
+    for heading, lines in fleet_goals.SECTIONS.items():
+        if runs := runs_of(result, {line.row for line in lines}):
+            scale = min(result["runs"][name]["fleet_scale"] for name in runs)
+            tables += line_table(result, heading + (f", at {scale:g} times the load" if scale != 1 else ""), lines,
+                                 ["Highwater", "mosquitto"], lambda _, *columns: map(cell, columns))
+    return ["", "![Broker CPU for a returning device against the length of the log](benchmarks/returning-device.svg)", *tables] if tables else []
+
+
+def limits_table(result):
+    def limit(figure):
+        found = values(result, "machine", "machine", figure)
+        return number(statistics.median(found)) if found else "-"
+
+    return render(["operation", "limit"], [[name, ", ".join(f"{limit(figure)} {unit}" for figure, unit in figures)]
+                                           for name, *figures in machine.LINES + journal_limits.LINES])
+
+
 def lateness(result, row, percentile, subject):
     found = [values(result, row, side, f"late_{percentile}_ms") for side in ("highwater", "kafka")]
     if not all(found):
@@ -57,15 +116,16 @@ def lateness(result, row, percentile, subject):
 
 
 def page(result):
+    logs_mb = result["runs"].get(run_of(result, "logs_zstd"), {}).get("logs_mb", "-")
     return [
         "# Benchmarks",
         "",
-        "This page compares one Highwater broker with one broker of Apache Kafka, and for MQTT with mosquitto and NATS.",
+        "This page compares Highwater with Apache Kafka, and for MQTT with mosquitto and NATS.",
         "Every figure comes from a [small virtual machine](#runs) that the broker shares with its clients, so no real network is involved.",
         "To measure your own cluster, run `highwater bench`.",
         "",
-        "The README has a [summary](../../README.md#performance). See also the [method](../contributors/benchmarking.md), the [further benchmarks](benchmarks/more.md)",
-        "with restarts and produce without fsync, and [every measurement](benchmarks/results.json).",
+        "`python3 benches/compare --publish --rows default,more,fleet` measures these figures, with one broker unless a table says otherwise.",
+        "See the [method](../contributors/benchmarking.md), [every measurement](benchmarks/results.json), and [why Highwater is slower](#why-highwater-is-slower) in some tables.",
         "",
         "## How to read the tables",
         "A cell such as `100 (94-106)` is the median of the measurements, followed by the lowest and the highest. A difference below 10 % counts as equal.",
@@ -102,38 +162,26 @@ def page(result):
         "mosquitto discards a message that nobody subscribes to, and NATS stores only a sequence number. mosquitto also uses only one thread.",
         "",
         "*In flight* is how many messages a publisher may send before it waits for a PUBACK. With more in flight, more messages share each fsync.",
-        "Another page has the loads of an [MQTT fleet](benchmarks/mqtt-fleet.md), such as 10,000 clients that connect at once.",
         "",
         f"**QoS 1 messages of 100 B from 50 publishers** ({origin(result, ['mqtt_publish_1'])})",
         *mqtt_publish_table(result),
+        "",
+        "## An MQTT fleet",
+        "Each [load](../contributors/benchmarking.md#mqtt-fleet) ran once. Highwater fsyncs every message and session before it acknowledges them.",
+        "mosquitto keeps them in memory, and is told to save its sessions before each kill -9.",
+        *fleet_tables(result),
         "",
         "## Deleting a large topic",
         "This shows how much the deletion of a topic disturbs a producer that writes to another one. Three brokers share one disk, and each deletes 3 GiB.",
         *highwater_table(result, "A producer on another topic", goals.DELETION_LINES),
         "",
-        "## Runs",
-        "Each table names the run that measured it. The speed of a virtual machine varies, so compare two values only if they are from the same run.",
-        "Even the ratio between two brokers depends on the machine. For example, the latency at a fixed rate rises steeply once a broker is short of CPU time.",
-        *run_table(result),
-        *(f"\nThe row `{failure['row']}` failed, so its results are incomplete." for failure in result["failures"]),
-    ]
-
-
-def more_page(result):
-    logs_mb = result["runs"].get(run_of(result, "logs_zstd"), {}).get("logs_mb", "-")
-    return [
-        "# Further benchmarks",
-        "",
-        "These are measured less often than the [main benchmarks](../benchmarks.md), and may be from an older [run](../benchmarks.md#runs).",
-        "There are also results for [clusters, transactions, compaction and MQTT sessions](features.md).",
-        "",
-        "## Against Kafka",
+        "## Further loads",
         "Only Highwater fsyncs in the tables marked *as installed*, and neither broker waits for an fsync in the others.",
         f"The JSON logs are {logs_mb} MB before compression, in one partition, packed without the default delay.",
         *kafka_tables(result, goals.MORE_SECTIONS),
         *lateness(result, "e2e_loaded", "p99", "The end-to-end latency with writes"),
         "",
-        "![Broker CPU against partitions, connections and record size](costs.svg)",
+        "![Broker CPU against partitions, connections and record size](benchmarks/costs.svg)",
         "",
         "## The cost of Highwater's defaults",
         *feature_table(result, "fsync on three nodes that share one machine and one disk", goals.CLUSTER_LINES, "`durability=replicated`"),
@@ -143,4 +191,20 @@ def more_page(result):
         "## Flash wear",
         "Writes to the block device, including those of ext4, extrapolated from several minutes.",
         *highwater_table(result, "MQTT messages of 100 B; 150 B for memory cards", goals.DEVICE_LINES),
+        "",
+        "## Failover and scale",
+        SEPARATE_RESULTS,
+        "",
+        "## Why Highwater is slower",
+        CAUSES,
+        "",
+        "## Limits of the machine",
+        f"These were measured without a broker ({origin(result, ['machine'])}).",
+        *limits_table(result),
+        "",
+        "## Runs",
+        "Each table names the run that measured it. The speed of a virtual machine varies, so compare two values only if they are from the same run.",
+        "Even the ratio between two brokers depends on the machine. For example, the latency at a fixed rate rises steeply once a broker is short of CPU time.",
+        *run_table(result),
+        *(f"\nThe row `{failure['row']}` failed, so its results are incomplete." for failure in result["failures"]),
     ]
