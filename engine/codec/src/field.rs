@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_types::{
-    BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RoutingEpoch, SegmentNo, SessionKey,
-    TopicId,
+    BrokerId, FenceEpoch, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RoutingEpoch, SegmentNo,
+    SessionKey, TopicId,
 };
 
 use crate::{BadReason, Input, Output};
@@ -71,6 +71,7 @@ wrapped! {
     LeaderEpoch(u32) in 0..=i32::MAX as u32;
     Offset(u64) in 0..=Offset::MAX.0;
     RoutingEpoch(u32) in 0..=u32::MAX;
+    FenceEpoch(u64) in 0..=u64::MAX;
     SegmentNo(u64) in 0..=u64::MAX;
     ProducerId(i64) in 0..=i64::MAX;
     ProducerEpoch(i16) in i16::MIN..=i16::MAX;

@@ -218,6 +218,7 @@ tagged!(SessionRequest {
     5 StartPresence { connection, address },
     6 ListOnline { partition, prefix },
     7 ReplaceWillCredential { connection, credential },
+    8 Adopt { connection },
 });
 
 tagged!(SessionResponse {

@@ -62,6 +62,8 @@ tagged!(MetadataRecord {
     42 ReaderLossesChanged { losses },
     43 LinkPaused { id },
     44 LinkLimitsSent { link, topic, limits },
+    45 FenceEpochChanged { broker, epoch },
+    46 UserRecreated { user, at_ms },
     255 TestingMarker,
 });
 

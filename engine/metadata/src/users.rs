@@ -18,6 +18,8 @@ pub struct Users {
     profiles: BTreeMap<HashProfile, usize>,
     /// How often a user of each name was deleted; never 0.
     pub(crate) deletion_counts: BTreeMap<Arc<str>, u32>,
+    /// See [`Users::recreated_ms`].
+    pub(crate) recreated_ms: BTreeMap<Arc<str>, i64>,
 }
 
 /// Sets or deletes one credential of a user.
@@ -56,6 +58,12 @@ impl Users {
     #[must_use]
     pub fn deletion_count(&self, user: &str) -> u32 {
         self.deletion_counts.get(user).copied().unwrap_or(0)
+    }
+
+    /// When a user was last created under the name of a deleted one, in ms since the Unix epoch.
+    #[must_use]
+    pub fn recreated_ms(&self, user: &str) -> Option<i64> {
+        self.recreated_ms.get(user).copied()
     }
 
     /// Whether `user` was deleted after a login with a password, at which its

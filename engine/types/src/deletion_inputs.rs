@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// brokers compare them, and delete only what a majority would delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeletionInputs {
-    /// Those of its startup settings that delete data, by canonical name.
+    /// Those of its startup settings that delete or protect data, by canonical name.
     pub settings: BTreeMap<String, String>,
     /// The size of the data directory's file system in bytes, if it is known and limited.
     pub volume_bytes: Option<u64>,

@@ -17,6 +17,11 @@ impl RoutingEpoch {
     }
 }
 
+/// Counts how often the controller has fenced a broker, for the whole cluster. A broker's fence
+/// epoch is the number of its last fencing. Compare Kafka's broker epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct FenceEpoch(pub u64);
+
 /// A partition's leader epoch. Only the metadata quorum assigns it, and it never decreases.
 ///
 /// Kafka encodes it as a signed 32-bit integer; "no epoch" (-1) is `Option::None` here.

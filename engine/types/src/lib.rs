@@ -57,7 +57,8 @@ pub use escape::{escaped, is_padded};
 pub use fair_usage::{FairUsage, LimitExceeded, Resource};
 pub use fetch_result::{EpochEnd, FetchResult, ProducerPage};
 pub use ids::{
-    BrokerId, LeaderEpoch, ProducerEpoch, RoutingEpoch, SegmentNo, TopicId, TopicPartition,
+    BrokerId, FenceEpoch, LeaderEpoch, ProducerEpoch, RoutingEpoch, SegmentNo, TopicId,
+    TopicPartition,
 };
 pub use inventory::{CopyMethod, Coverage, Omission, StateKind};
 pub use isr_change::IsrChange;

@@ -49,6 +49,13 @@ pub enum SessionRequest {
         /// Overwrites the last bytes of [`SessionWill::message`], if there is a will.
         credential: Bytes,
     },
+    /// Moves the offline session that `ANONYMOUS` has with the same client id into the one that
+    /// `connection` has acquired, unless that has subscriptions. The response is as to
+    /// [`SessionRequest::Acquire`]. From cluster level 3 on.
+    Adopt {
+        /// The owner.
+        connection: ConnectionId,
+    },
 }
 
 /// The part of a CONNECT that concerns the session. Source: MQTT 5, 3.1.2.4 and 3.1.2.11.2.

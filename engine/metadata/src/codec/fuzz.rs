@@ -93,6 +93,14 @@ pub(super) fn level_3_records() -> Vec<MetadataRecord> {
             link,
             partitions: vec![(TopicIdPartition::new(topic, 0), stored)],
         },
+        MetadataRecord::FenceEpochChanged {
+            broker: BrokerId(1),
+            epoch: highwater_types::FenceEpoch(2),
+        },
+        MetadataRecord::UserRecreated {
+            user: "u".into(),
+            at_ms: 3,
+        },
     ]
 }
 

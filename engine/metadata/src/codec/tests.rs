@@ -133,6 +133,8 @@ fn a_state_round_trips_through_its_records() {
                 | MetadataRecord::ClockStepped { .. }
                 | MetadataRecord::ClockRestored { .. }
                 | MetadataRecord::ClusterRan { .. }
+                | MetadataRecord::FenceEpochChanged { .. }
+                | MetadataRecord::UserRecreated { .. }
                 | MetadataRecord::ReaderLossesChanged { .. }
                 | MetadataRecord::BackupVerified { .. }
                 | MetadataRecord::TierChanged { .. }

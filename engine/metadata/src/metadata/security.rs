@@ -128,7 +128,8 @@ impl Metadata {
             };
             let periods: Vec<_> = rotated.iter().copied().flat_map(periods_of).collect();
             let names = changes.iter().map(|change| &change.user);
-            let existing = BTreeSet::from_iter(names.filter(|user| users.contains(user)));
+            let (existing, new): (BTreeSet<_>, BTreeSet<_>) =
+                names.partition(|user| users.contains(user));
             let apply = |change: &CredentialChange| {
                 let users = draft.state().users().unwrap_or(&initial);
                 let exists = users.credential(&change.user, change.hash).is_some();
@@ -149,6 +150,9 @@ impl Metadata {
             }
             for user in existing {
                 count_deletion(draft, user);
+            }
+            for user in new {
+                record_recreation(draft, user, now_ms);
             }
             for period in periods {
                 draft.add(MetadataRecord::GracePeriodGranted { period });
@@ -196,6 +200,18 @@ fn count_deletion(draft: &mut Draft<'_>, user: &Arc<str>) {
             user: Arc::clone(user),
             count,
         });
+    }
+}
+
+/// Records that `user`, who did not exist before this command, has the name of a deleted user.
+fn record_recreation(draft: &mut Draft<'_>, user: &Arc<str>, at_ms: i64) {
+    let state = draft.state();
+    let users = state.users();
+    if users.is_some_and(|users| users.contains(user) && users.deletion_count(user) > 0)
+        && state.level() >= highwater_types::ClusterLevel::CHANGED_USERS
+    {
+        let user = Arc::clone(user);
+        draft.add(MetadataRecord::UserRecreated { user, at_ms });
     }
 }
 

@@ -178,6 +178,10 @@ impl MetadataState {
                 let users = Arc::make_mut(self.users.get_or_insert_default());
                 users.deletion_counts.insert(Arc::clone(user), *count);
             }
+            MetadataRecord::UserRecreated { user, at_ms } => {
+                let users = Arc::make_mut(self.users.get_or_insert_default());
+                users.recreated_ms.insert(Arc::clone(user), *at_ms);
+            }
             MetadataRecord::GracePeriodGranted { period } => {
                 Arc::make_mut(&mut self.grace_periods).add(period);
             }
@@ -196,6 +200,9 @@ impl MetadataState {
             }
             MetadataRecord::ClockRestored { broker, clock } => {
                 Arc::make_mut(&mut self.clock_history).restore(*broker, clock.clone());
+            }
+            MetadataRecord::FenceEpochChanged { broker, epoch } => {
+                self.fence_epochs.set(*broker, *epoch);
             }
             MetadataRecord::ClusterRan { period } => Arc::make_mut(&mut self.uptime).add(*period),
             MetadataRecord::ReaderLossesChanged { losses } => {
@@ -341,6 +348,7 @@ impl MetadataState {
             let broker = Arc::clone(broker);
             MetadataRecord::BrokerRegistered { broker }
         }));
+        records.extend(self.fence_epochs.records());
         records.extend(self.deletion_reports.records());
         for (broker, clock) in self.clock_history.clocks() {
             let clock = clock.clone();
@@ -404,6 +412,10 @@ impl MetadataState {
             let deleted = users.deletion_counts.clone().into_iter();
             records
                 .extend(deleted.map(|(user, count)| MetadataRecord::UserDeleted { user, count }));
+            let recreated = users.recreated_ms.clone().into_iter();
+            records.extend(
+                recreated.map(|(user, at_ms)| MetadataRecord::UserRecreated { user, at_ms }),
+            );
         }
         let periods = self.grace_periods.iter().cloned();
         records.extend(periods.map(|period| MetadataRecord::GracePeriodGranted { period }));

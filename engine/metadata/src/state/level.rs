@@ -96,6 +96,8 @@ impl MetadataRecord {
         let level = match self {
             Self::LevelChanged { level } => Some(*level),
             Self::ClusterRan { .. } => Some(ClusterLevel::UPTIME),
+            Self::UserRecreated { .. } => Some(ClusterLevel::CHANGED_USERS),
+            Self::FenceEpochChanged { .. } => Some(ClusterLevel::FENCED_CONNECTIONS),
             Self::ReaderLossesChanged { .. } => Some(ClusterLevel::KNOWN_READERS),
             Self::LinkChanged { link } if link.definition.drops_oldest() => {
                 Some(ClusterLevel::KNOWN_READERS)

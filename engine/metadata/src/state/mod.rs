@@ -12,6 +12,7 @@ mod elect;
 mod elect_leaders;
 mod election_context;
 mod error;
+mod fence_epochs;
 mod group_configs;
 mod invariants;
 mod leaderless;
@@ -118,6 +119,7 @@ pub struct MetadataState {
     quotas: Arc<Quotas>,
     next_producer_id: i64,
     brokers: BTreeMap<BrokerId, Arc<BrokerState>>,
+    fence_epochs: fence_epochs::FenceEpochs,
     disk_problems: BTreeMap<BrokerId, DiskProblem>,
     /// Stored separately from the partitions, which are copied on every change to their topic.
     sealed: Sealed,

@@ -165,6 +165,20 @@ pub enum MetadataRecord {
         /// Whether it is leaving from now on.
         leaving: bool,
     },
+    /// A user was created under the name of a deleted one.
+    UserRecreated {
+        /// The user name.
+        user: Arc<str>,
+        /// The time, by the controller's clock, in ms since the Unix epoch.
+        at_ms: i64,
+    },
+    /// A broker has a new fence epoch, because the preceding record has fenced it.
+    FenceEpochChanged {
+        /// The broker.
+        broker: BrokerId,
+        /// Above that of every broker so far.
+        epoch: highwater_types::FenceEpoch,
+    },
     /// A broker was unregistered. A new broker may reuse its id.
     BrokerRemoved {
         /// The broker.
@@ -340,10 +354,12 @@ impl MetadataRecord {
             | Self::MockKeyGenerated { .. }
             | Self::UsersInitialized
             | Self::UserDeleted { .. }
+            | Self::UserRecreated { .. }
             | Self::DiskChanged { .. }
             | Self::ClockStepped { .. }
             | Self::ClockRestored { .. }
             | Self::ClusterRan { .. }
+            | Self::FenceEpochChanged { .. }
             | Self::ReaderLossesChanged { .. }
             | Self::LinkPaused { .. }
             | Self::LinkLimitsSent { .. }

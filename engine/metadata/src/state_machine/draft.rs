@@ -64,11 +64,15 @@ impl<'a> Draft<'a> {
             partitions.push((transfer.partition, transfer.next_leader_epoch));
         }
         self.growths.extend(self.state.memory_growth(&record));
+        let fence_epoch = self.state.fence_epoch_after(&record);
         self.state
             .apply(&record)
             .expect("a command's records are consistent with the state they came from");
         self.state.check_record(&record);
         self.records.push(record);
+        if let Some(record) = fence_epoch {
+            self.add(record);
+        }
     }
 
     /// Adds each of `records`, as [`Draft::add`] does.

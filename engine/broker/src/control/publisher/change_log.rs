@@ -122,6 +122,8 @@ impl MetadataPublisher {
             | MetadataRecord::ClockStepped { .. }
             | MetadataRecord::ClockRestored { .. }
             | MetadataRecord::ClusterRan { .. }
+            | MetadataRecord::FenceEpochChanged { .. }
+            | MetadataRecord::UserRecreated { .. }
             | MetadataRecord::ReaderLossesChanged { .. }
             | MetadataRecord::LinkPaused { .. }
             | MetadataRecord::LinkLimitsSent { .. }

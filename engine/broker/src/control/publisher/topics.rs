@@ -129,6 +129,8 @@ impl MetadataPublisher {
             | MetadataRecord::ClockStepped { .. }
             | MetadataRecord::ClockRestored { .. }
             | MetadataRecord::ClusterRan { .. }
+            | MetadataRecord::FenceEpochChanged { .. }
+            | MetadataRecord::UserRecreated { .. }
             | MetadataRecord::ReaderLossesChanged { .. }
             | MetadataRecord::LinkPaused { .. }
             | MetadataRecord::LinkLimitsSent { .. }
