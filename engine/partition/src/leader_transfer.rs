@@ -86,4 +86,16 @@ impl Partition {
         }
         is_ready
     }
+
+    /// For a leader that must stop although its followers lack acks=1 records: shrinks the ISR to those
+    /// that have the most. Returns whether that is done; if not, call it again.
+    pub fn keep_most_complete(&self) -> bool {
+        let mut state = self.lock();
+        let end = state.transfer.end.min(state.log.end());
+        let is_committed = end <= state.offsets.high_watermark;
+        match &mut state.role {
+            Role::Leading(leader) if !is_committed => leader.exclude_incomplete(end),
+            _ => true,
+        }
+    }
 }

@@ -126,6 +126,8 @@ pub struct LeaderState {
     leader_since: Duration,
     followers: BTreeMap<BrokerId, Follower>,
     degraded: DegradedReplicas,
+    /// The followers that must not succeed this leader: see [`LeaderState::exclude_incomplete`].
+    incomplete: Vec<BrokerId>,
     /// The value last passed to [`Self::propose_isr`], which also decides whether a follower is
     /// caught up. With [`CommitOn::Fsync`], one with a hung disk lags whatever is in its page cache.
     commit_on: CommitOn,
@@ -155,6 +157,7 @@ impl LeaderState {
             leader_since: now,
             followers: BTreeMap::new(),
             degraded: DegradedReplicas::default(),
+            incomplete: Vec::new(),
             commit_on: CommitOn::Append,
             pending_isr: None,
             retry_at: None,
@@ -407,7 +410,7 @@ impl LeaderState {
             if broker == self.me {
                 return true;
             }
-            if self.degraded.is_excluded(broker) {
+            if self.degraded.is_excluded(broker) || self.incomplete.contains(&broker) {
                 return false;
             }
             let is_lagging = self.should_shrink_isr(broker, lag_max, now);
@@ -439,6 +442,17 @@ impl LeaderState {
             Some(follower) => !follower.is_caught_up(lag_max, now),
             None => now.saturating_sub(self.leader_since) > lag_max,
         }
+    }
+
+    /// Keeps the followers out of the ISR that have fewer of the records below `end` than another member,
+    /// so that the most complete one succeeds this leader. Returns whether they have left it.
+    pub fn exclude_incomplete(&mut self, end: Offset) -> bool {
+        let reached = |broker: &BrokerId| Some(self.followers.get(broker)?.offsets.end.min(end));
+        let best = self.isr_state.in_sync.iter().map(reached).max().flatten();
+        let replicas = self.isr_state.replicas.iter().copied();
+        let behind = replicas.filter(|broker| *broker != self.me && reached(broker) < best);
+        self.incomplete = behind.collect();
+        (self.maximal_isr()).all(|broker| !self.incomplete.contains(&broker))
     }
 
     /// Whether `broker`, which need not be in the ISR yet, has appended all records below `end`.

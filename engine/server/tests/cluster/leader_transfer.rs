@@ -78,3 +78,26 @@ fn an_election_fails_while_the_followers_lack_acknowledged_records() {
         assert_eq!(partition(&nodes[2], "t").leader, Some(BrokerId(2)));
     });
 }
+
+#[test]
+fn a_stopping_leader_leaves_its_partition_to_the_most_complete_follower() {
+    let world = TestRuntime::new(3);
+    world.block_on(async {
+        let nodes = start_all(&world, 3).await;
+        super::health::until_all_ok(&world, &nodes).await;
+        make_on(&world, &[1, 2, 3], None, "t").await;
+        give_control(&world, &nodes, 3).await;
+        let mut client = client_of_leader(&world, &nodes, "t").await;
+        world.sim_net().block(1, 2);
+        let records = batch::write(&batch_of(&["a"]), Codec::None).freeze();
+        client.send_batches("t", &[&[0]], &records, 1).await;
+        assert_eq!(client.produced().await.error_code, 0);
+
+        nodes[0].broker.server().stop().await.expect("it stops");
+        assert_eq!(partition(&nodes[2], "t").leader, Some(BrokerId(3)));
+        until(&world, "the other follower copies the record", || {
+            log_end(&nodes[1], "t") == 1
+        })
+        .await;
+    });
+}

@@ -2,8 +2,8 @@
 //!
 //! The controller deposes a healthy leader only after that leader has stopped accepting acks=1
 //! batches, the ISR has the earlier ones, and its push links have stored their progress. After a
-//! timeout, an operator's request fails. Any other change is then an ordinary failover, which may lose
-//! acks=1 records.
+//! timeout, an operator's request fails. A shutdown then leaves the partition to the most complete
+//! follower. Any other change is an ordinary failover. Both may lose acks=1 records.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -11,10 +11,13 @@ use std::time::Duration;
 use highwater_metadata::{CATCH_UP_TIMEOUT, LeaderPreparer, LeaderTransfers};
 use highwater_protocol_peer::{Handlers, PrepareTransfer};
 use highwater_runtime::task::{LocalBoxFuture, join_all, timeout};
-use highwater_runtime::{Backoff, warn};
+use highwater_runtime::{Backoff, interval, warn};
 use highwater_types::{BrokerId, LeaderEpoch, TopicIdPartition, plant};
 
 use crate::base::context::BrokerContext;
+
+/// How long a stopping leader waits for the ISR to shrink to its most complete followers.
+const SHRINK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A service outside the core that has state to store before this broker gives up a partition.
 pub trait TransferParticipant: Send + Sync + 'static {
@@ -69,9 +72,32 @@ impl TransferPreparer {
             .filter(|(_, partition)| partition.leader == Some(me) && partition.in_sync.len() > 1)
             .map(|(key, partition)| (key, partition.leader_epoch.next()))
             .collect();
-        let deadline = self.ctx.runtime.mono() + CATCH_UP_TIMEOUT;
-        self.wait_for_leaders(&LeaderTransfers::from([(me, led_partitions)]), deadline)
-            .await;
+        let (runtime, transfers) = (
+            &self.ctx.runtime,
+            LeaderTransfers::from([(me, led_partitions)]),
+        );
+        let deadline = runtime.mono() + CATCH_UP_TIMEOUT;
+        if self.wait_for_leaders(&transfers, deadline).await {
+            return;
+        }
+        let deadline = runtime.mono() + SHRINK_TIMEOUT;
+        while !self.keep_most_complete(&transfers[&me]) && runtime.mono() < deadline {
+            runtime.mark("transfer.isr-shrunk");
+            runtime.sleep(interval::RETRY).await;
+        }
+    }
+
+    /// Returns whether the ISR of each of `partitions` has only its most complete followers.
+    fn keep_most_complete(&self, partitions: &[(TopicIdPartition, LeaderEpoch)]) -> bool {
+        let (catalog, mut is_done) = (self.ctx.catalog(), true);
+        for (key, next) in partitions {
+            if let Some(partition) = catalog.with_key(*key) {
+                // It goes on rejecting acks=1 batches.
+                partition.prepare_transfer(*next, self.ctx.session_timeout());
+                is_done &= partition.keep_most_complete();
+            }
+        }
+        is_done
     }
 
     /// Returns whether the followers of all `transfers` caught up before `deadline`.
