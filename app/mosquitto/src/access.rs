@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_metadata::acl::{Acl, Identity, Operation, Permission};
+use highwater_metadata::acl::{Acl, CERTIFICATES, Identity, Operation, Permission};
 use highwater_sasl::{Credential, ImportError};
 
 use crate::acl_file::{self, Untranslated, WILDCARD, mqtt_acl};
@@ -21,6 +21,9 @@ const DIFFERENT_ACLS: &str = "another listener gives the same clients other righ
 
 const ONLY_IMPORTED_USERS: &str = "A user that you add later, or that a login hook admits, may use no topic until \
     you allow it: highwater acl allow USER all 'mqtt:#'";
+
+const ALL_CERTIFICATES: &str = "A listener has no acl_file, so each client with a certificate may use all topics. \
+    Those are the ACLs of the user *certificates.";
 
 const LOGIN_HOOK: &str = "login.hook.url";
 
@@ -100,10 +103,18 @@ impl Access {
         if matches!(for_named, Some(None)) {
             // An allow for `*` does not apply to a client id with + or #.
             access.unrestricted.extend(access.users.keys().cloned());
-            // `*` would include the users of a login hook, so it is only for names that no file lists.
+            // `*` would include later users and those of a login hook.
+            let is_trusting =
+                |listener: &&Listener<'_>| matches!(listener.user_names, UserNames::Trusted);
             if has_only_passwords {
                 context.notes.push(ONLY_IMPORTED_USERS.to_owned());
+            } else if !named.iter().any(is_trusting) {
+                let certificates = CERTIFICATES.strip_prefix("User:").expect("it is a user");
+                access.unrestricted.push(certificates.to_owned());
+                context.notes.push(ALL_CERTIFICATES.to_owned());
+                context.notes.push(ONLY_IMPORTED_USERS.to_owned());
             } else if !matches!(for_anonymous, Some(Some(_))) {
+                // Anyone can connect under any name there.
                 access.unrestricted.push(WILDCARD.to_owned());
                 report_unrestricted_wildcard(context);
             }

@@ -98,7 +98,7 @@ static DIRECTIVES: &[Directive] = &[
     row(Global, "global_max_connections", CONNECTION_LIMIT),
     row(Global, "global_max_clients", Setting("mqtt.max.sessions", COUNT)),
     row(Global, "autosave_interval autosave_on_changes", NoEffect("every message is fsynced before it is acknowledged")),
-    row(Global, "max_queued_messages max_queued_bytes", NoEffect("sessions read the log, so only log.retention.ms and mqtt.retention.bytes limit what waits for them")),
+    row(Global, "max_queued_messages max_queued_bytes", NoEffect("sessions read the log, so only mqtt.max.unread.bytes limits what waits for them")),
     row(Global, "log_dest log_type log_facility log_timestamp log_timestamp_format websockets_log_level connection_messages",
         NoEffect("the log goes to standard error, which the service passes to the journal")),
     row(Global, "user", NoEffect("the service runs as the user highwater")),

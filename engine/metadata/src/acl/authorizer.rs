@@ -16,7 +16,7 @@ use highwater_types::Principal;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::index::EVERYONE;
+use super::index::{EVERYONE, Index};
 use super::placeholders::{self, Placeholders};
 use super::{Acl, Operation, PatternType, Permission, ResourceType, client_id};
 use crate::MetadataState;
@@ -206,8 +206,8 @@ impl Authorizer {
             let both = history.as_ref().zip(values.widest_filter(acl));
             both.is_none_or(|(history, filter)| history.may_match(&filter))
         };
-        let own = acls
-            .of(who.principal())
+        let own = self
+            .acls_of(who)
             .flat_map(|acls| acls.of_type(ResourceType::MqttTopic));
         let is_deny =
             |acl: &&Acl| acl.permission == Permission::Deny && acl.applies(operation, who.host);
@@ -228,7 +228,7 @@ impl Authorizer {
             let name = format!("{prefix}\0");
             self.authorize(who, operation, kind, &name).is_allowed()
         };
-        let own = self.state.acls().of(who.principal());
+        let own = self.acls_of(who);
         let own = own.flat_map(|acls| acls.of_type(kind));
         let mut relevant = own.filter(|acl| acl.applies(operation, who.host));
         allows_below("")
@@ -272,7 +272,7 @@ impl Authorizer {
         [ResourceType::MqttTopic, ResourceType::Topic]
             .into_iter()
             .any(|kind| {
-                let own = self.state.acls().of(who.principal());
+                let own = self.acls_of(who);
                 own.flat_map(|acls| acls.of_type(kind))
                     .any(|acl| acl.host != "*")
             })
@@ -281,7 +281,7 @@ impl Authorizer {
     /// False if no ACL could let `who` publish to any MQTT topic.
     #[must_use]
     pub fn could_publish(&self, who: &Identity) -> bool {
-        let own = self.state.acls().of(who.principal());
+        let own = self.acls_of(who);
         let mut own = own.flat_map(|acls| acls.of_type(ResourceType::MqttTopic));
         let allows = |acl: &Acl| {
             acl.permission == Permission::Allow && acl.applies(Operation::Write, who.host)
@@ -308,7 +308,7 @@ impl Authorizer {
                 && !matches!(whole, Decision::By(deny) if !self.overrides(acl, deny))
                 && values.overlaps(acl, filter)
         };
-        let own = self.state.acls().of(who.principal());
+        let own = self.acls_of(who);
         let mut own = own.flat_map(|acls| acls.of_type(ResourceType::MqttTopic));
         own.find(allows_part).map_or(whole, Decision::Partly)
     }
@@ -388,6 +388,18 @@ impl Authorizer {
         )
     }
 
+    fn acls_of(&self, who: &Identity) -> impl Iterator<Item = &Index> {
+        // Where the broker acts for a client, it has only the name, and the client was checked before.
+        self.state.acls().of(who.principal(), || {
+            (who.certificate.is_some() || who.interface.is_none())
+                && who.credential.is_none()
+                && who.token_key.is_none()
+                && who.hook_login.is_none()
+                && who.user() != Identity::ANONYMOUS
+                && !(self.state.users()).is_some_and(|users| users.contains(who.user()))
+        })
+    }
+
     fn placeholders<'a>(&self, who: &'a Identity, client_id: &'a str) -> Placeholders<'a> {
         Placeholders {
             user: who.user(),
@@ -416,8 +428,8 @@ impl Authorizer {
     ) -> Decision<'_> {
         let (acls, mut allow) = (self.state.acls(), None);
         // The user's own ACLs come first.
-        for acl in acls
-            .of(who.principal())
+        for acl in self
+            .acls_of(who)
             .flat_map(|acls| acls.candidates(kind, name))
         {
             if acl.applies(operation, who.host) && matches(acl) {

@@ -8,6 +8,8 @@ use super::{Acl, ResourceType};
 
 /// The principal that matches every user.
 pub(super) const EVERYONE: &str = "User:*";
+/// The principal of the MQTT clients whose user name is from a certificate, and has no password here.
+pub const CERTIFICATES: &str = "User:*certificates";
 
 /// All ACLs of a cluster. A lookup takes a few searches in a tree, whatever their number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +17,8 @@ pub struct Acls {
     all: Index,
     /// The ACLs of [`EVERYONE`], which every lookup reads.
     everyone: Arc<Index>,
+    /// Those of [`CERTIFICATES`].
+    certificates: Arc<Index>,
     by_principal: BTreeMap<String, Arc<Index>>,
 }
 
@@ -42,6 +46,9 @@ impl Acls {
         if acl.principal == EVERYONE {
             return Arc::make_mut(&mut self.everyone).set(acl, is_present);
         }
+        if acl.principal == CERTIFICATES {
+            return Arc::make_mut(&mut self.certificates).set(acl, is_present);
+        }
         let own = Arc::make_mut(self.by_principal.entry(acl.principal.clone()).or_default());
         own.set(acl, is_present);
         if own.0.is_empty() {
@@ -54,10 +61,17 @@ impl Acls {
         &self.all
     }
 
-    /// The ACLs that apply to `principal`.
-    pub(super) fn of(&self, principal: &str) -> impl Iterator<Item = &Index> + use<'_> {
+    /// The ACLs that apply to `principal`, its own first.
+    pub(super) fn of(
+        &self,
+        principal: &str,
+        has_only_certificate: impl FnOnce() -> bool,
+    ) -> impl Iterator<Item = &Index> {
         let own = self.by_principal.get(principal);
-        own.into_iter().chain([&self.everyone]).map(Arc::as_ref)
+        let shared =
+            Some(&self.certificates).filter(|acls| !acls.0.is_empty() && has_only_certificate());
+        let all = own.into_iter().chain(shared).chain([&self.everyone]);
+        all.map(Arc::as_ref)
     }
 }
 

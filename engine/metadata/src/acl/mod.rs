@@ -19,4 +19,4 @@ pub use binding::{
     Acl, AclError, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, cidr_block,
 };
 pub use filter::{AclFilter, PatternFilter};
-pub use index::Acls;
+pub use index::{Acls, CERTIFICATES};
