@@ -572,6 +572,7 @@ fn the_token_file_is_read_for_every_login() {
     fs::write(&path, jwks.to_string()).expect("it is writable");
     let settings = format!(
         "-c sasl.enabled.mechanisms=SCRAM-SHA-512,OAUTHBEARER {REAUTH} \
+         -c sasl.oauthbearer.allow.unverified.issuer=true \
          -c sasl.oauthbearer.jwks.endpoint.url=file://{}",
         path.display()
     );
@@ -625,5 +626,61 @@ fn a_broker_warns_about_security_settings_that_defeat_their_purpose() {
         assert!(banner.contains(expected), "{banner}");
     }
     let log = fs::read_to_string(log).expect("it is text");
-    assert_eq!(log.matches("does not enforce them").count(), 1, "{log}");
+    assert_eq!(
+        log.matches("this broker lacks authorizer.enable=true")
+            .count(),
+        1,
+        "{log}"
+    );
+}
+
+#[test]
+fn a_restore_needs_the_settings_by_which_its_original_kept_and_protected_data() {
+    let node = Secured::start(
+        "127.0.0.1:0",
+        "-c log.retention.hours=720 -c backup.retention.count=99",
+    );
+    let (store, restored) = (
+        node.dir.path().join("store"),
+        node.dir.path().join("restored"),
+    );
+    fs::create_dir(&store).expect("a directory");
+    let url = format!("file://{}", text(&store));
+    node.ok(ADMIN, &format!("config set backup.storage.url={url}"));
+    node.ok(ADMIN, "backup create");
+    node.broker.stop();
+    stdout_of(&["restore", &url, "--data-dir", &text(&restored.join("data"))]);
+    let kept = ["-clog.retention.hours=720", "-cbackup.retention.count=99"];
+    let open = "-cauthorizer.enable=false";
+    for (args, expected) in [
+        (&kept[..], "protected by ACLs"),
+        (&[open, kept[0]], "backup.retention.count=99"),
+        (&[open, kept[1]], "log.retention.hours=720"),
+    ] {
+        let output = Broker::command(&restored, "127.0.0.1:0", args).output();
+        let output = output.expect("it starts");
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(2) && message.contains(expected),
+            "{message}"
+        );
+    }
+    Broker::start(&restored, &[open, kept[0], kept[1]]).stop();
+}
+
+#[test]
+fn a_refused_change_of_a_topic_changes_none_of_its_settings() {
+    let node = Secured::start("127.0.0.1:0", "");
+    node.ok(ADMIN, "topic create t -p 3");
+    node.fails(
+        ADMIN,
+        "topic alter t -p 2 -c retention.ms=1234567890123",
+        1,
+        "partitions",
+    );
+    assert!(
+        !node
+            .ok(ADMIN, "topic describe t -o json")
+            .contains("1234567890123")
+    );
 }

@@ -333,7 +333,7 @@ fn sighup_reloads_the_jwks_and_a_bad_one_is_reported() {
     site.write("jwks.json", &jwks(1));
     let (broker, _) = site.start(
         "127.0.0.1:0",
-        "-c sasl.oauthbearer.jwks.endpoint.url=file:jwks.json",
+        "-c sasl.oauthbearer.jwks.endpoint.url=file:jwks.json -c sasl.oauthbearer.expected.issuer=i",
     );
     site.await_log("loaded a JWKS with 1 key");
     for (count, line) in [

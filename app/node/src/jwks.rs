@@ -20,6 +20,8 @@ use crate::reload::{ReloadRequests, ReloadTrigger};
 use crate::{NodeError, members};
 
 const URL_SETTING: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const ISSUER_SETTING: &str = "sasl.oauthbearer.expected.issuer";
+const ANY_ISSUER_SETTING: &str = "sasl.oauthbearer.allow.unverified.issuer";
 const TRUSTSTORE_SETTING: &str = "ssl.truststore.location";
 
 /// Maximum size of the document.
@@ -88,6 +90,15 @@ impl JwksSource {
         if let Self::File(_) = source {
             let json = source.fetch().map_err(invalid)?;
             Jwks::parse(&json).map_err(|error| invalid(error.to_string()))?;
+        }
+        let has_issuer = settings
+            .value(ISSUER_SETTING)
+            .is_some_and(|issuer| !issuer.is_empty());
+        if !has_issuer && settings.value(ANY_ISSUER_SETTING) != Some("true") {
+            return Err(NodeError::usage(format!(
+                "{URL_SETTING} is set without {ISSUER_SETTING}, so another tenant of these keys could \
+                 log in as any user. Set it, or accept any issuer with {ANY_ISSUER_SETTING}=true."
+            )));
         }
         Ok(Some(source))
     }
@@ -246,9 +257,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn keys_need_an_issuer_unless_any_is_allowed() {
+        let accepts = |other| {
+            let pairs = [(URL_SETTING, "https://login.example/keys"), other];
+            let settings = StaticSettings::parse(pairs, Default::default());
+            JwksSource::of(&settings.expect("the settings are valid"), &[], false).is_ok()
+        };
+        assert!(accepts((ISSUER_SETTING, "i")) && accepts((ANY_ISSUER_SETTING, "true")));
+        assert!(!accepts((ISSUER_SETTING, "")) && !accepts((ANY_ISSUER_SETTING, "false")));
+    }
+
+    #[test]
     fn plain_http_beyond_loopback_needs_insecure() {
         let accepts = |url: &str, is_insecure| {
-            let settings = StaticSettings::parse([(URL_SETTING, url)], Default::default());
+            let settings = StaticSettings::parse(
+                [(URL_SETTING, url), (ISSUER_SETTING, "i")],
+                Default::default(),
+            );
             JwksSource::of(&settings.expect("any text is valid"), &[], is_insecure).is_ok()
         };
         assert!(accepts("http://keycloak:8080/certs", true));

@@ -49,5 +49,6 @@ pub use listeners::{Bound, BoundListener, MQTT_PORT};
 pub use local_cluster::{LocalCluster, LocalClusterEvent};
 pub use node::Node;
 pub use reload::ReloadTrigger;
+pub use retention_settings::mark_retention;
 pub use secured::mark_secured;
 pub use startup::{Startup, check_settings, on_event_loop};

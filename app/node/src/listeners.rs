@@ -152,7 +152,7 @@ impl ListenerPlan {
         Ok(Self {
             certificates: Certificates::load(&all, inter_broker)?,
             jwks: JwksSource::of(settings, &all, known.is_insecure)?,
-            login_hook: HookEndpoint::of(settings, &all)?.map(Arc::new),
+            login_hook: HookEndpoint::of(settings, &all, known.is_insecure)?.map(Arc::new),
             host_names: HostNames::new(settings, &host::host_name(), &known.listeners),
             listeners: known.listeners,
             defaults,

@@ -1,9 +1,13 @@
 //! Rejects a startup that would delete records because a setting is missing, for example without the
 //! settings file. A value that is given always applies, as in Kafka.
 
+use std::io;
+use std::path::Path;
+
 use highwater_broker::RetentionBudget;
-use highwater_metadata::Topic;
-use highwater_metadata::settings::{Configs, Layers, StaticSettings, UNREAD_SETTING};
+use highwater_metadata::settings::{
+    BUDGET_SETTING, Configs, Layers, StaticSettings, UNREAD_SETTING, keeps_more,
+};
 use highwater_runtime::{Disk, Runtime};
 
 use crate::NodeError;
@@ -12,16 +16,25 @@ use crate::NodeError;
 const FILE: &str = "retention.properties";
 
 /// The keys of each such setting, in the order of their precedence.
-const KEYS: [&[&str]; 4] = [
+const KEYS: &[&[&str]] = &[
     &[
         "log.retention.ms",
         "log.retention.minutes",
         "log.retention.hours",
     ],
     &["log.cleanup.policy"],
-    &["mqtt.retention.bytes"],
+    &["log.cleaner.delete.retention.ms"],
+    &["offsets.retention.minutes"],
+    &["audit.topic.retention.bytes"],
+    &["audit.topic.retention.ms"],
+    &["backup.retention.count"],
+    &[BUDGET_SETTING],
     &[UNREAD_SETTING],
+    &[BRIDGES],
 ];
+
+/// The session of a bridge that is not defined expires, with its backlog.
+const BRIDGES: &str = "mqtt.bridges";
 
 /// Checks that `settings` have a value for each setting that [`store`] has recorded.
 pub(crate) fn check(disk: &Disk, settings: &StaticSettings, dir: &str) -> Result<(), NodeError> {
@@ -45,7 +58,7 @@ pub(crate) fn check(disk: &Disk, settings: &StaticSettings, dir: &str) -> Result
         return Ok(());
     }
     Err(NodeError::usage(format!(
-        "the broker in {dir} last ran with {}, and without that it may delete older records. Start it \
+        "the broker in {dir} last ran with {}, and without that it may delete older data. Start it \
          with its settings, or once with a value that keeps no more than the default.",
         missing.join(" and ")
     )))
@@ -54,29 +67,46 @@ pub(crate) fn check(disk: &Disk, settings: &StaticSettings, dir: &str) -> Result
 /// Records `settings` for [`check`]. A full disk must not prevent the startup, so errors are ignored.
 pub(crate) async fn store(runtime: &Runtime, settings: &StaticSettings) {
     let disk = runtime.disk();
-    let defaults = StaticSettings::default();
-    let budget = |it| {
-        RetentionBudget::bytes(runtime, &Layers::of_statics(it).broker_settings())
+    let budget = |of| {
+        RetentionBudget::bytes(runtime, &Layers::of_statics(of).broker_settings())
             .unwrap_or(u64::MAX)
     };
-    let topic = Topic::with_configs(Configs::new());
-    let [own, default] =
-        [settings, &defaults].map(|it| Layers::of_statics(it).topic_settings(&topic));
-    let keeps_more = [
-        own.retention_ms.is_none() || own.retention_ms > default.retention_ms,
-        !own.cleanup_policy.delete,
-        budget(settings) > budget(&defaults),
-        // Its default also depends on the free space.
-        settings.value(UNREAD_SETTING).is_some(),
-    ];
-    let keys = KEYS
-        .iter()
-        .zip(keeps_more)
-        .filter(|(_, it)| *it)
-        .flat_map(|(keys, _)| *keys);
-    let content =
-        String::from_iter(keys.filter_map(|key| Some(format!("{key}={}\n", settings.value(key)?))));
+    let defaults = StaticSettings::default();
+    let mut given = settings.deleting();
+    if budget(settings) <= budget(&defaults) {
+        given.remove(BUDGET_SETTING);
+    }
+    if settings
+        .value(BRIDGES)
+        .is_some_and(|text| !text.trim().is_empty())
+    {
+        given.insert(BRIDGES.to_owned(), "...".to_owned());
+    }
+    let content = content_for(&given);
     if disk.read(FILE).unwrap_or_default() != content {
         let _ = disk.publish(FILE, content.into()).await;
     }
+}
+
+/// Makes the data directory `dir`, which no broker has opened yet, need the settings by which the original
+/// brokers, with `source_settings`, kept more than the defaults.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn mark_retention(dir: &Path, source_settings: &[Configs]) -> io::Result<()> {
+    match String::from_iter(source_settings.iter().map(content_for)) {
+        content if content.is_empty() => Ok(()),
+        content => std::fs::write(dir.join(FILE), content),
+    }
+}
+
+/// The lines of [`FILE`] for the settings that are `given`.
+fn content_for(given: &Configs) -> String {
+    let may_keep_more = |keys: &&&[&str]| match keys[0] {
+        // The defaults of the first two depend on the volume.
+        BUDGET_SETTING | UNREAD_SETTING | BRIDGES => true,
+        key => keeps_more(given, key),
+    };
+    let keys = KEYS.iter().filter(may_keep_more).flat_map(|keys| *keys);
+    String::from_iter(keys.filter_map(|key| Some(format!("{key}={}\n", given.get(*key)?))))
 }

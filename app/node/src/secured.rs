@@ -5,7 +5,9 @@ use std::io;
 use std::path::Path;
 
 use highwater_metadata::MetadataState;
-use highwater_metadata::settings::{Layers, StaticSettings};
+use highwater_metadata::settings::{
+    AUTHORIZER_SETTING as AUTHORIZER, Configs, INITIAL_USERS_SETTING, Layers, StaticSettings,
+};
 use highwater_runtime::{Disk, Runtime};
 
 use crate::NodeError;
@@ -13,7 +15,6 @@ use crate::listeners::ListenerPlan;
 
 /// The name of the [`Protection`] of the last startup.
 const FILE: &str = "secured";
-const AUTHORIZER: &str = "authorizer.enable";
 
 /// What keeps a client from doing everything, from the weakest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,17 +94,28 @@ impl Protection {
 }
 
 /// Makes the data directory `dir`, which no broker has opened yet, need the protection for which its
-/// `metadata` has ACLs or users.
+/// `metadata` has ACLs or users, or which the `source_settings` of the original brokers gave.
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn mark_secured(dir: &Path, metadata: &MetadataState) -> io::Result<()> {
+pub fn mark_secured(
+    dir: &Path,
+    metadata: &MetadataState,
+    source_settings: &[Configs],
+) -> io::Result<()> {
+    let values = |key| {
+        source_settings
+            .iter()
+            .filter_map(move |settings| settings.get(key))
+    };
     let has_users = metadata
         .users()
         .is_some_and(|it| it.names().next().is_some());
-    let protection = if metadata.acls().iter().next().is_some() {
+    let protection = if metadata.acls().iter().next().is_some()
+        || values(AUTHORIZER).any(|is_on| is_on == "true")
+    {
         Protection::Acls
-    } else if has_users {
+    } else if has_users || values(INITIAL_USERS_SETTING).next().is_some() {
         Protection::Users
     } else {
         return Ok(());

@@ -67,6 +67,8 @@ pub struct Restored {
     pub is_standalone: bool,
     /// The metadata of the new cluster, without its id.
     pub metadata: MetadataState,
+    /// For each broker of the original cluster, the startup settings that delete or protect data.
+    pub source_settings: Vec<std::collections::BTreeMap<String, String>>,
     /// The size of the local logs, in bytes.
     pub local_len: u64,
     /// The topics whose oldest chunk is older than `retention.ms` by the clock, if no static setting
@@ -230,6 +232,7 @@ pub fn restore<'a>(
                 .map(|(key, start)| (plan.metadata.partition_name(key), start))
                 .collect(),
             metadata: plan.metadata,
+            source_settings: plan.source_settings,
         })
     })
 }

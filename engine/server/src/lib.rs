@@ -104,6 +104,7 @@ impl Server {
         startup.schedule(&reporter, Reporter::tick);
         let frontends: [Arc<dyn Frontend>; 2] = [kafka.clone(), mqtt.clone()];
         let report = unless_rejected(&broker, startup.run(&frontends, on_registered)).await?;
+        security.follow_authorizer_of_cluster();
         health.await_agreed_clock().await;
         mqtt.recover(report.was_clean).await;
         security.audit().start(&broker);

@@ -38,18 +38,19 @@ impl HookEndpoint {
     pub(crate) fn of(
         settings: &StaticSettings,
         listeners: &[Listener],
+        is_insecure: bool,
     ) -> Result<Option<Self>, NodeError> {
         let security = Layers::of_statics(settings).broker_settings().security;
         let Some(hook) = security.login_hook else {
             return Ok(None);
         };
         let warnings = check_listeners(listeners).map_err(NodeError::usage)?;
-        let mut endpoint = Self::new(&hook).map_err(NodeError::usage)?;
+        let mut endpoint = Self::new(&hook, is_insecure).map_err(NodeError::usage)?;
         endpoint.warnings.extend(warnings);
         Ok(Some(endpoint))
     }
 
-    fn new(hook: &LoginHookSettings) -> Result<Self, String> {
+    fn new(hook: &LoginHookSettings, is_insecure: bool) -> Result<Self, String> {
         let invalid = || "login.hook.url is invalid: expected https://HOST[:PORT]/PATH.".to_owned();
         let url: Uri = hook.url.parse().map_err(|_| invalid())?;
         let (host, has_tls) = (
@@ -66,6 +67,11 @@ impl HookEndpoint {
         let is_exposed = !has_tls && !members::is_loopback(host.trim_matches(['[', ']']));
         let warning = "login.hook.url is an http: URL beyond loopback, so anyone on the network path \
                        can read the clients' passwords and forge the decisions; use https:";
+        if is_exposed && !is_insecure {
+            return Err(format!(
+                "{warning}, or accept the risk with --insecure (setting insecure=true)."
+            ));
+        }
         let endpoint = Self {
             address: format!("{host}:{port}"),
             authorization: authorization(hook)?,

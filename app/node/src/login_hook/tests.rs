@@ -15,7 +15,12 @@ const OPEN_MAP: (&str, &str) = ("listener.security.protocol.map", "OPEN:PLAINTEX
 fn endpoint(pairs: &[(&str, &str)]) -> Result<HookEndpoint, String> {
     let settings = StaticSettings::parse(pairs.iter().copied(), Default::default()).unwrap();
     let listeners = settings.listener_settings().unwrap().listeners;
-    let endpoint = HookEndpoint::of(&settings, &listeners).map_err(|error| error.to_string())?;
+    let endpoint = HookEndpoint::of(
+        &settings,
+        &listeners,
+        settings.value("insecure") == Some("true"),
+    )
+    .map_err(|error| error.to_string())?;
     Ok(endpoint.expect("the URL is set"))
 }
 
@@ -162,6 +167,10 @@ fn plain_http_beyond_loopback_and_an_open_listener_are_warned_about() {
     };
     assert_eq!(warnings("http://[::1]:8000", &[]), "");
     assert_eq!(warnings("https://auth.example/login", &[]), "");
-    assert!(warnings("http://127.0.0.1.example/login", &[]).contains("beyond loopback"));
+    let exposed = "http://127.0.0.1.example/login";
+    assert!(warnings(exposed, &[("insecure", "true")]).contains("beyond loopback"));
+    assert!(
+        endpoint(&[SASL, ("login.hook.url", exposed)]).is_err_and(|why| why.contains("--insecure"))
+    );
     assert!(warnings("http://localhost/", &[OPEN_MQTT, OPEN_MAP]).contains("OPEN has no SASL"));
 }

@@ -18,7 +18,6 @@ const CONNECTIONS: &str =
 const DECOMPRESSED: &str = "`inflated.batch.bytes.max` limits the decompressed size of a batch";
 const FILES: &str = "the broker decides how to allocate segment files, size indexes and time rolls";
 const INTERNALS: &str = "it tunes a part of Kafka that Highwater implements differently";
-const ISSUER: &str = "a token's issuer is verified if `sasl.oauthbearer.expected.issuer` is set";
 const LZ4: &str = "the LZ4 compressor has one level";
 const NO_METRICS: &str = "there are no metrics reporters";
 const NO_PLUGINS: &str = "the broker cannot load Java classes";
@@ -202,7 +201,6 @@ pub(super) static BROKER: &[Key] = &[
     no_effect("replication.quota.window.size.seconds", int(1), Some("1"), REPLICATION).at_start(),
     no_effect("request.timeout.ms", int(-1), Some("30000"), REPLICATION).at_start(),
     only("sasl.oauthbearer.allow.unverified.audience", bool(), "false", AUDIENCE).at_start(),
-    no_effect("sasl.oauthbearer.allow.unverified.issuer", bool(), Some("false"), ISSUER).at_start(),
     no_effect("server.max.startup.time.ms", long(0), Some(LONG_MAX), INTERNALS).at_start(),
     no_effect("share.coordinator.append.linger.ms", int(-1), Some("-1"), SHARE_STATE).at_start(),
     no_effect("share.coordinator.cached.buffer.max.bytes", int(524288), Some("1048588"), SHARE_STATE),

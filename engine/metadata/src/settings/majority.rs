@@ -16,6 +16,10 @@ use super::value::SettingValue;
 pub const BUDGET_SETTING: &str = "mqtt.retention.bytes";
 /// The limit on the unread messages that outlive retention, whose default follows from the volume too.
 pub const UNREAD_SETTING: &str = "mqtt.max.unread.bytes";
+/// Reported too, so that a broker or a restore that lacks it is not open to everyone.
+pub const AUTHORIZER_SETTING: &str = "authorizer.enable";
+/// Likewise, but without its value.
+pub const INITIAL_USERS_SETTING: &str = "sasl.initial.users";
 const POLICY: &str = "log.cleanup.policy";
 
 /// A limit below which data is kept: its keys in order of precedence, each with the factor of its
@@ -137,16 +141,37 @@ impl MajorityDefaults {
 }
 
 impl StaticSettings {
-    /// The settings that delete data, for [`highwater_types::DeletionInputs`].
+    /// The settings that delete or protect data, for [`highwater_types::DeletionInputs`].
     #[must_use]
     pub fn deleting(&self) -> Configs {
         let limits = LIMITS
             .iter()
             .flat_map(|limit| limit.iter().map(|(key, _)| *key));
-        let keys = limits.chain([POLICY, BUDGET_SETTING, UNREAD_SETTING]);
-        keys.filter_map(|key| Some((key.to_owned(), self.value(key)?.to_owned())))
-            .collect()
+        let keys = limits.chain([POLICY, BUDGET_SETTING, UNREAD_SETTING, AUTHORIZER_SETTING]);
+        let mut reported: Configs = keys
+            .filter_map(|key| Some((key.to_owned(), self.value(key)?.to_owned())))
+            .collect();
+        if self.value(INITIAL_USERS_SETTING).is_some() {
+            reported.insert(INITIAL_USERS_SETTING.to_owned(), String::new());
+        }
+        reported
     }
+}
+
+/// Whether `settings` keep more than the default under the limit or the policy that has the setting `key`.
+///
+/// # Panics
+/// If `key` is neither.
+#[must_use]
+pub fn keeps_more(settings: &Configs, key: &str) -> bool {
+    if key == POLICY {
+        return valid(settings, POLICY).is_some_and(|policy| !policy.contains("delete"));
+    }
+    let limit = LIMITS
+        .iter()
+        .find(|limit| limit.iter().any(|(name, _)| *name == key));
+    let limit = limit.expect("the key is a limit");
+    kept(limit, settings) > kept(limit, &Configs::new())
 }
 
 /// The value of `key`. It comes from another broker, so an invalid one counts as not set.

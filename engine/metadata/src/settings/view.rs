@@ -318,6 +318,8 @@ pub struct MqttSettings {
     pub receive_maximum: u16,
     /// `mqtt.replay.enable`.
     pub allows_replays: bool,
+    /// `mqtt.reject.unmappable.records`.
+    pub rejects_unmappable: bool,
 }
 
 impl Layers<'_> {
@@ -477,6 +479,7 @@ impl Layers<'_> {
                 queues_qos0: flag("mqtt.queue.qos0.messages"),
                 receive_maximum: count("mqtt.receive.maximum") as u16,
                 allows_replays: flag("mqtt.replay.enable"),
+                rejects_unmappable: flag("mqtt.reject.unmappable.records"),
             },
             mqtt_sessions_topic: InternalTopicSettings {
                 partitions: narrow(self.number("mqtt.sessions.topic.num.partitions")),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use highwater_metadata::bridges;
 use highwater_metadata::settings::{BACKUP_STORE_KEYS, ENCRYPTION_REQUIRED, TIER_STORE_KEYS};
 use highwater_metadata::state::{ConfigChange, SKIPPED_EPOCHS};
 use highwater_metadata::{MetadataRecord, MetadataState, PartitionState, StaticSettings};
@@ -21,6 +22,8 @@ pub(super) struct RestorePlan {
     pub(super) metadata: MetadataState,
     /// The partitions that ever had a record.
     pub(super) logs: BTreeMap<TopicIdPartition, PlannedLog>,
+    /// See [`super::Restored::source_settings`].
+    pub(super) source_settings: Vec<BTreeMap<String, String>>,
 }
 
 /// The local log of one partition.
@@ -59,6 +62,10 @@ impl RestorePlan {
         let mut plan = Self {
             metadata: new_metadata(&old, &copies, options, tier_store),
             logs: BTreeMap::new(),
+            source_settings: Vec::from_iter(
+                old.brokers()
+                    .filter_map(|broker| Some(old.deletion_inputs(broker.id)?.settings.clone())),
+            ),
         };
         plan.end_uptime(started_ms);
         let statics = StaticSettings::default();
@@ -205,6 +212,7 @@ fn new_metadata(
         | MetadataRecord::ClusterRecovered { .. }
         | MetadataRecord::MockKeyGenerated { .. }
         | MetadataRecord::BrokerRegistered { .. }
+        | MetadataRecord::FenceEpochChanged { .. }
         | MetadataRecord::DecommissionChanged { .. }
         | MetadataRecord::DiskChanged { .. }
         | MetadataRecord::GracePeriodGranted { .. }
@@ -272,6 +280,15 @@ fn setting_overrides(
         settings.push((BACKUP_STORE_KEYS.url(), None));
     } else if is_dynamic(BACKUP_STORE_KEYS.url()) {
         settings.extend(BACKUP_STORE_KEYS.location(store));
+    }
+    // The default client id of a bridge has the cluster id, and its remote session has that client id.
+    let bridges = old.cluster_configs().get("mqtt.bridges");
+    let bridges = bridges.map(|text| bridges::with_client_ids(text.shown(), old.cluster_id()));
+    if let Some(text) = bridges
+        .as_deref()
+        .filter(|text| bridges::parse(text).is_ok() && !options.is_drill)
+    {
+        settings.push(("mqtt.bridges", Some(text)));
     }
     // Otherwise the schedule would continue without encryption.
     if store.encryption_key.is_some() {

@@ -89,7 +89,12 @@ pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     })?;
     // A drill and a salvage backup are read with a temporary broker.
     if !args.drill && restored.backup.id < highwater_tools::backup::FIRST_SALVAGE_ID {
-        highwater_node::mark_secured(&args.data_dir, &restored.metadata)?;
+        highwater_node::mark_secured(
+            &args.data_dir,
+            &restored.metadata,
+            &restored.source_settings,
+        )?;
+        highwater_node::mark_retention(&args.data_dir, &restored.source_settings)?;
     }
     let Restored {
         cluster_id,

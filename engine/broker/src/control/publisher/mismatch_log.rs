@@ -27,8 +27,8 @@ impl MismatchLog {
         };
         if !settings.security.has_authorizer && state.acls().iter().next().is_some() {
             log(
-                "the cluster has ACLs, but this broker does not enforce them: its clients may do \
-                 everything. Restart it with authorizer.enable=true"
+                "the cluster has ACLs, but this broker lacks authorizer.enable=true. Unless another broker \
+                 had that when this one started, its clients may do everything. Restart it with that setting"
                     .to_owned(),
             );
         }

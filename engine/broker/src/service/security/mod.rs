@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_metadata::acl::{Authorizer, Decision, Identity, Operation, ResourceType};
-use highwater_metadata::settings::SecuritySettings;
+use highwater_metadata::settings::{AUTHORIZER_SETTING, SecuritySettings};
 use highwater_metadata::{CredentialStatus, Metadata, Users};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::Semaphore;
@@ -42,6 +42,8 @@ pub struct Security {
     settings: SecuritySettings,
     connections: Arc<Connections>,
     has_unknown_key: AtomicBool,
+    /// See [`Security::follow_authorizer_of_cluster`].
+    follows_authorizer: AtomicBool,
     checks: Semaphore,
     passwords: Arc<PasswordCache>,
     hook: Option<LoginHook>,
@@ -60,6 +62,7 @@ impl Security {
             settings: broker.settings().security.clone(),
             connections: Arc::clone(broker.connections()),
             has_unknown_key: AtomicBool::new(false),
+            follows_authorizer: AtomicBool::new(false),
             checks: Semaphore::new(CHECKS_MAX),
             passwords: Arc::new(PasswordCache::new(key.concat())),
             hook: LoginHook::new(broker, &counters.hook),
@@ -91,11 +94,32 @@ impl Security {
         Arc::clone(stored.unwrap_or(&self.settings.initial_users))
     }
 
+    /// Enforces the ACLs from now on if another broker does, and the settings of this one do not mention
+    /// them. Call it once the metadata has caught up, before clients are served.
+    pub fn follow_authorizer_of_cluster(&self) {
+        let (state, me) = (self.metadata.state(), self.metadata.broker());
+        let enforces = |id| {
+            let reported = state.deletion_inputs(id).map(|inputs| &inputs.settings);
+            reported.is_some_and(|all| {
+                all.get(AUTHORIZER_SETTING)
+                    .is_some_and(|is_on| is_on == "true")
+            })
+        };
+        if self.metadata.statics().value(AUTHORIZER_SETTING).is_none()
+            && state
+                .brokers()
+                .any(|other| other.id != me && enforces(other.id))
+        {
+            self.follows_authorizer.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// The identity of `user`, who has authenticated, or of [`Identity::ANONYMOUS`].
     pub fn identity(&self, user: &str, host: IpAddr) -> Identity {
         let mut identity = Identity::new(user, host);
         let mut super_users = self.settings.super_users.iter();
-        identity.is_exempt = !self.settings.has_authorizer
+        identity.is_exempt = !(self.settings.has_authorizer
+            || self.follows_authorizer.load(Ordering::Relaxed))
             || super_users.any(|super_user| super_user == identity.principal());
         identity
     }
