@@ -42,6 +42,8 @@ pub struct BridgeDefinition {
     pub clean_session: Sides,
     /// Whether the default limits delete what the bridge has not sent, so that no publisher waits for it.
     pub drops_oldest: bool,
+    /// Whether a message that either side rejects is dropped, so that later ones do not wait.
+    pub drops_rejected: bool,
     /// Where the state of the connection is published.
     pub notifications: Sides,
     /// The topic name for that; `None` derives it from the client id.
@@ -144,10 +146,34 @@ pub fn parse(text: &str) -> Result<Vec<BridgeDefinition>, BridgeError> {
     Ok(all)
 }
 
+/// The client id at the remote broker of the bridge `name`, unless it has the option `client.id`.
+#[must_use]
+pub fn default_client_id(cluster_id: &str, name: &str) -> String {
+    format!("highwater-{cluster_id}-{name}")
+}
+
+/// The valid setting `text`, in which each bridge with a remote session keeps the client id that it has
+/// in the cluster `cluster_id`.
+#[must_use]
+pub fn with_client_ids(text: &str, cluster_id: &str) -> String {
+    let pinned = text
+        .split(',')
+        .map(|one| match one.parse::<BridgeDefinition>() {
+            Ok(bridge) if bridge.client_id.is_none() && bridge.has_remote_session() => {
+                format!(
+                    "{one} client.id={}",
+                    default_client_id(cluster_id, &bridge.name)
+                )
+            }
+            _ => one.to_owned(),
+        });
+    Vec::from_iter(pinned).join(",")
+}
+
 /// The cluster level from which the valid setting `text` may be stored.
 pub(crate) fn level_of(text: &str) -> ClusterLevel {
     let mut words = text.split_whitespace();
-    if words.any(|word| word.starts_with("drop.oldest=")) {
+    if words.any(|word| word.starts_with("drop.oldest=") || word.starts_with("drop.rejected=")) {
         ClusterLevel::KNOWN_READERS
     } else {
         ClusterLevel::FIRST
@@ -202,6 +228,12 @@ impl FromStr for BridgeDefinition {
 }
 
 impl BridgeDefinition {
+    /// Whether the remote broker keeps a session for the bridge.
+    #[must_use]
+    pub fn has_remote_session(&self) -> bool {
+        !self.clean_session.remote && (!self.inbound.is_empty() || self.qos == 2)
+    }
+
     /// Whether the default limits keep what the bridge has not sent.
     #[must_use]
     pub fn keeps_backlog(&self) -> bool {
@@ -235,6 +267,7 @@ impl BridgeDefinition {
                 self.fallbacks.push(address);
             }
             ("drop.oldest", _) => self.drops_oldest = parse_bool(key, &value)?,
+            ("drop.rejected", _) => self.drops_rejected = parse_bool(key, &value)?,
             ("round.robin", _) => self.is_round_robin = parse_bool(key, &value)?,
             ("try.private", _) => self.tries_private = parse_bool(key, &value)?,
             ("outgoing.retain", _) => self.sends_retain_flag = parse_bool(key, &value)?,

@@ -140,7 +140,7 @@ encoded! {
 }
 
 encoded! {
-    /// An MQTT bridge that is not connected.
+    /// An MQTT bridge that is not connected, or waits at a rejected message.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct FailingBridge {
         /// The bridge's name.

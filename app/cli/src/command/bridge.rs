@@ -1,4 +1,4 @@
-//! `highwater bridge`: adds, lists and removes bridges to other MQTT brokers.
+//! `highwater bridge`: manages the bridges to other MQTT brokers.
 
 use std::io::Write;
 
@@ -32,7 +32,7 @@ Examples:
   highwater bridge list -o json | jq '.[].backlog'
 
 The backlog is the number of messages that the remote broker has not acknowledged. A + after it
-marks a lower bound. The broker's log tells why a bridge is offline.";
+marks a lower bound. The broker's log tells why a bridge is offline or blocked.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -40,6 +40,14 @@ Examples:
   highwater bridge remove cloud
 
 The bridge's backlog is never forwarded. The command shows its size and asks first.";
+
+const SKIP_EXAMPLES: &str = "\
+Examples:
+  highwater bridge skip cloud --dry-run
+  highwater bridge skip cloud
+
+The rejected messages are never forwarded. The command describes them and asks first. To drop every
+rejected message, give the bridge the option drop.rejected=true.";
 
 /// The `bridge` subcommands.
 #[derive(Subcommand)]
@@ -54,6 +62,9 @@ pub(super) enum BridgeCommand {
     /// Remove a bridge, and discard its backlog.
     #[command(after_help = REMOVE_EXAMPLES, alias = "delete")]
     Remove(EditArgs),
+    /// Drop the rejected messages at which a bridge is blocked.
+    #[command(after_help = SKIP_EXAMPLES)]
+    Skip(EditArgs),
 }
 
 #[derive(Args)]
@@ -92,6 +103,7 @@ pub(super) fn run(command: &BridgeCommand) -> Result<(), Failure> {
         BridgeCommand::Remove(args) => {
             args.apply("removed", |client| bridges::without(client, &args.name))
         }
+        BridgeCommand::Skip(args) => skip(args),
     }
 }
 
@@ -110,9 +122,24 @@ impl EditArgs {
     }
 }
 
+fn skip(args: &EditArgs) -> Result<(), Failure> {
+    let (mut client, name) = (args.bootstrap.connect()?, &args.name);
+    let blocked = bridges::blocked(&mut client, name)?;
+    let loss = format!(
+        "Bridge {name:?} drops what it waits at: {}.",
+        blocked.description
+    );
+    if args.loss.review(&[loss])? {
+        let skipped = bridges::skip(&mut client, name, &blocked)?;
+        writeln!(terminal::stdout(), "skipped in bridge {name:?}: {skipped}")?;
+    }
+    Ok(())
+}
+
 fn list(args: &ListArgs) -> Result<(), Failure> {
     let mut client = args.bootstrap.connect()?;
     let (mut rows, mut values) = (Vec::new(), Vec::new());
+    let blocked = bridges::all_blocked(&mut client)?;
     for definition in bridges::definitions(&mut client)? {
         let words = Vec::from_iter(definition.split_whitespace());
         let [name, url, options @ ..] = &words[..] else {
@@ -122,7 +149,11 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         let is_connected = session
             .as_ref()
             .is_some_and(|it| it.disconnected_ms.is_none());
-        let state = if is_connected { "connected" } else { "offline" };
+        let state = match is_connected {
+            true if blocked.contains_key(*name) => "blocked",
+            true => "connected",
+            false => "offline",
+        };
         let is_exact = session.as_ref().is_some_and(|it| it.is_backlog_exact);
         let backlog = session.map(|it| it.backlog + u64::from(it.in_flight_count));
         let more = if is_exact { "" } else { "+" };

@@ -132,6 +132,7 @@ impl From<AdminError> for Failure {
             AdminError::RulesNotApplied(_) => exit::TIMED_OUT,
             AdminError::UnknownRule(_)
             | AdminError::BridgeExists(_)
+            | AdminError::BridgeNotBlocked(_)
             | AdminError::UnknownBridge(_)
             | AdminError::GroupNotEmpty { .. } => exit::FAILED,
         };

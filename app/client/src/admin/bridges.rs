@@ -1,5 +1,6 @@
 //! Edits one bridge in the setting `mqtt.bridges`, and keeps the others.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use highwater_metadata::acl::{Identity, Operation, ResourceType};
@@ -133,6 +134,59 @@ fn check_rights(client: &mut Client, bridge: &BridgeDefinition) -> Result<(), Ad
 /// See [`ClientError`].
 pub fn session(client: &mut Client, name: &str) -> Result<Option<SessionDescription>, ClientError> {
     client.session(&format!("$bridge/{name}"), None)
+}
+
+/// A bridge that waits at rejected messages.
+#[derive(Clone, Debug)]
+pub struct Blocked {
+    /// Says which messages are rejected, and why.
+    pub description: String,
+    /// The address of the broker that runs it.
+    addr: String,
+}
+
+/// The blocked bridges of the brokers that respond, by name.
+///
+/// # Errors
+/// See [`ClientError`].
+pub fn all_blocked(client: &mut Client) -> Result<BTreeMap<String, Blocked>, ClientError> {
+    let mut all = BTreeMap::new();
+    let brokers = client.brokers()?.brokers.into_values();
+    for addr in brokers
+        .filter(|broker| !broker.is_fenced)
+        .map(|broker| broker.addr)
+    {
+        // Such a broker is down, or its release drops rejected messages.
+        for (name, description) in client.rejected_messages(&addr).unwrap_or_default() {
+            let addr = addr.clone();
+            all.insert(name, Blocked { description, addr });
+        }
+    }
+    Ok(all)
+}
+
+/// The bridge `name`, if it is blocked.
+///
+/// # Errors
+/// See [`AdminError`].
+pub fn blocked(client: &mut Client, name: &str) -> Result<Blocked, AdminError> {
+    if definitions(client)?
+        .iter()
+        .all(|text| name_of(text) != name)
+    {
+        return Err(AdminError::UnknownBridge(name.to_owned()));
+    }
+    let blocked = all_blocked(client)?.remove(name);
+    blocked.ok_or_else(|| AdminError::BridgeNotBlocked(name.to_owned()))
+}
+
+/// Drops the rejected messages of the bridge `name`, and describes them.
+///
+/// # Errors
+/// See [`AdminError`].
+pub fn skip(client: &mut Client, name: &str, blocked: &Blocked) -> Result<String, AdminError> {
+    let skipped = client.skip_rejected(&blocked.addr, name)?;
+    skipped.ok_or_else(|| AdminError::BridgeNotBlocked(name.to_owned()))
 }
 
 /// The name in the text of a definition.

@@ -62,6 +62,11 @@ pub enum AdminError {
     /// No bridge has this name. Nothing changed.
     #[error("bridge {0:?} does not exist. `highwater bridge list` shows the bridges.")]
     UnknownBridge(String),
+    /// This bridge waits at no rejected message. Nothing changed.
+    #[error(
+        "bridge {0:?} is not blocked, so nothing was skipped. `highwater bridge list` shows its state."
+    )]
+    BridgeNotBlocked(String),
     /// Offsets cannot be reset while the group has members.
     #[error(
         "group {group:?} has {count} member{}: stop its consumers first, or their commits would \

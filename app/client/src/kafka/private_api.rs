@@ -4,8 +4,8 @@ use highwater_metadata::acl::Operation;
 use highwater_protocol_admin::health::{AcknowledgeLosses, DescribeHealth, Reason, Report};
 use highwater_protocol_admin::{
     AccessQuery, ClientCursor, ClientFilter, ClientPage, DeleteSession, DescribeDisconnect,
-    DescribeMapping, DescribeSession, Disconnect, DisconnectClients, ListClients, ListSessions,
-    MappingStatus, SessionDescription, SkipRetained,
+    DescribeMapping, DescribeRejected, DescribeSession, Disconnect, DisconnectClients, ListClients,
+    ListSessions, MappingStatus, SessionDescription, SkipRejected, SkipRetained,
 };
 use highwater_protocol_peer::{PeerRejection, Request};
 use highwater_types::{BrokerId, Offset};
@@ -97,6 +97,23 @@ impl Client {
         };
         let what = format!("delete session {client_id:?}");
         self.call_admin(None, &call, &what)
+    }
+
+    /// The bridges of the broker at `addr` that wait at rejected messages, with descriptions of those.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn rejected_messages(&mut self, addr: &str) -> Result<Vec<(String, String)>, ClientError> {
+        self.call_admin_once(Some(addr), &DescribeRejected {}, "describe bridges")
+    }
+
+    /// Makes the bridge `name` of the broker at `addr` drop those messages, and describes them.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; the messages may be dropped all the same.
+    pub fn skip_rejected(&mut self, addr: &str, name: &str) -> Result<Option<String>, ClientError> {
+        let what = format!("skip messages of bridge {name:?}");
+        self.call_admin_once(Some(addr), &SkipRejected(name.to_owned()), &what)
     }
 
     /// Moves the copy of retained messages to `before` if it fails at an earlier offset, which is

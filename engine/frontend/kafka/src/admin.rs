@@ -50,6 +50,7 @@ async fn respond(
             ));
         }
         admin::DescribeMapping::KEY
+        | admin::DescribeRejected::KEY
         | admin::ListSessions::KEY
         | admin::DescribeSession::KEY
         | admin::DescribeDisconnect::KEY => require(Operation::Describe)?,
@@ -60,7 +61,9 @@ async fn respond(
         | admin::DeleteBackup::KEY
         | admin::VerifyBackup::KEY
         | admin::TakeOverStore::KEY => require(Operation::Alter)?,
-        admin::DeleteSession::KEY | admin::SkipRetained::KEY => require(Operation::Alter)?,
+        admin::DeleteSession::KEY | admin::SkipRejected::KEY | admin::SkipRetained::KEY => {
+            require(Operation::Alter)?
+        }
         AcknowledgeLosses::KEY => require(Operation::Alter)?,
         DescribeHealth::KEY => {
             require(Operation::Describe)?;

@@ -31,8 +31,8 @@ pub use highwater_protocol_peer::{
 };
 pub use requests::{
     AccessQuery, Authorization, CheckRecords, DeleteSession, DescribeDisconnect, DescribeMapping,
-    DescribeSession, Disconnect, ListSessions, MappingStatus, RecordCheck, SessionDescription,
-    SkipRetained,
+    DescribeRejected, DescribeSession, Disconnect, ListSessions, MappingStatus, RecordCheck,
+    SessionDescription, SkipRejected, SkipRetained,
 };
 
 /// The API key, `HW`, as the first bytes of a request. It is far above Kafka's keys.

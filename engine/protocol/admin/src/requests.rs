@@ -68,6 +68,13 @@ message! {
         pub before: Offset,
     } -> Option<Offset>;
 
+    /// Requests the receiver's bridges that wait at rejected messages, each with a description of those.
+    key 408, version 1: DescribeRejected {} -> Vec<(String, String)>;
+
+    /// Makes a bridge of the receiver drop the rejected messages at which it waits. The response
+    /// describes them; it is `None` if there are none, or the receiver does not run that bridge.
+    key 409, version 1: SkipRejected(pub String) -> Option<String>;
+
     /// Asks whether MQTT subscribers would get these records if a Kafka client produced them now.
     key 406, version 1: CheckRecords {
         /// The Kafka topic.

@@ -331,7 +331,7 @@ fn assess_broker(id: BrokerId, health: &BrokerHealth, report: &mut Report) {
             "at least "
         };
         let message = format!(
-            "The MQTT bridge {} is not connected, and has a backlog of {bound}{} messages.",
+            "The MQTT bridge {} is not connected or is blocked, and has a backlog of {bound}{} messages.",
             bridge.name, bridge.backlog
         );
         let reason = report.add(Degraded, "bridge_down", message);

@@ -145,7 +145,7 @@ metrics! {
     MqttPresenceSkipped: Counter "mqtt_presence_skipped_total" []
         "Times that the connect record of a connection was postponed, because too many records were queued.";
     MqttWillsSuperseded: Counter "mqtt_superseded_wills_total" []
-        "Wills that `mqtt.will.skip.superseded` has dropped.";
+        "Late wills that were dropped, because another client had set the retained message.";
     MqttPublishes: Counter "mqtt_publishes_total" [direction qos]
         "PUBLISH packets that were `received` or `sent`, including retransmissions.";
     MqttDropped: Counter "mqtt_dropped_messages_total" [reason]

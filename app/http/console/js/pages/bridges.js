@@ -69,7 +69,8 @@ function backlog(report) {
 
 function stateChip(bridge) {
   if (!bridge.status) return status("Unknown", "neutral");
-  return bridge.status.is_connected ? status("Connected", "ok") : status("Not connected", "bad");
+  if (!bridge.status.is_connected) return status("Not connected", "bad");
+  return bridge.status.failure ? status("Not forwarding", "bad") : status("Connected", "ok");
 }
 
 function setBridge(bridge) {

@@ -199,6 +199,7 @@ impl From<AdminError> for ApiError {
             AdminError::RulesNotApplied(_) => StatusCode::GATEWAY_TIMEOUT,
             AdminError::GroupNotEmpty { .. }
             | AdminError::BridgeExists(_)
+            | AdminError::BridgeNotBlocked(_)
             | AdminError::UnknownBridge(_) => StatusCode::CONFLICT,
         };
         Self::new(status, error.to_string())

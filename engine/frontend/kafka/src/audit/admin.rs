@@ -9,7 +9,7 @@ use highwater_metadata::links::check_definition;
 use highwater_protocol_admin::link_summary::describe_definition;
 use highwater_protocol_admin::links::{self, Promotion};
 use highwater_protocol_admin::{
-    self as admin, ClientFilter, DeleteSession, DisconnectClients, SkipRetained,
+    self as admin, ClientFilter, DeleteSession, DisconnectClients, SkipRejected, SkipRetained,
 };
 use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
 use highwater_types::BrokerId;
@@ -82,6 +82,9 @@ pub(crate) fn record(
         ];
         let details = Vec::from_iter(details.into_iter().flatten()).join(", ");
         write("DeleteSession", ("session", &client_id), &details);
+    } else if let Some((SkipRejected(name), skipped)) = decode(request, response) {
+        let details = skipped.flatten().unwrap_or_default();
+        write("SkipRejected", ("bridge", &name), &details);
     } else if let Some((it, _)) = decode::<SkipRetained>(request, response) {
         let details = format!("partition={}, before={}", it.partition, it.before);
         write("SkipRetained", ("topic", &it.topic), &details);

@@ -23,7 +23,7 @@ use crate::session::{ClientOptions, Refusal, Rejection, Remote};
 /// How long connecting may take, and then the CONNACK.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const CONNACK_BYTES_MAX: usize = 64 << 10;
-/// How long both sessions of a bridge outlive it: the default retention of the log.
+/// How long the local session outlives a bridge whose definition has gone without a command.
 pub(super) const SESSION_EXPIRY_S: u32 = 7 * 86_400;
 
 /// Why a bridge is not connected. It tries again after a backoff.
@@ -54,6 +54,8 @@ pub(super) enum BridgeFailure {
          narrower filters"
     )]
     Lost,
+    #[error("{0}")]
+    Rejected(String),
     #[error("the connection was closed: {0}")]
     Closed(#[from] Rejection),
 }
@@ -152,9 +154,9 @@ async fn log_in(
     let (reader, mut writer, password) = dial(hub, bridge).await?;
     let notification = Notification::new(hub, bridge);
     let client_id = remote_client_id(&ctx.broker, bridge);
-    let clean_start = bridge.clean_session.remote || bridge.inbound.is_empty() && bridge.qos < 2;
+    let clean_start = !bridge.has_remote_session();
     let properties = encode_properties([
-        Property::SessionExpiryInterval(if clean_start { 0 } else { SESSION_EXPIRY_S }),
+        Property::SessionExpiryInterval(if clean_start { 0 } else { u32::MAX }),
         Property::ReceiveMaximum(ctx.settings.receive_maximum),
         Property::MaximumPacketSize(ctx.settings.packet_bytes_max as u32),
     ]);
@@ -233,6 +235,8 @@ fn read_connack(
         outbound: bridge.outbound.clone(),
         inbound: bridge.inbound.clone(),
         is_retain_available: bridge.sends_retain_flag && !has(Property::RetainAvailable(false)),
+        drops_rejected: bridge.drops_rejected,
+        dropped_above_bytes: bridge.packet_bytes_max,
         has_will: bridge.notifications.remote,
         ..Remote::default()
     };

@@ -10,6 +10,7 @@
 mod handshake;
 mod notification;
 mod resync;
+pub(crate) mod retry;
 mod runner;
 
 use std::collections::BTreeMap;

@@ -22,6 +22,7 @@ use highwater_types::{SessionKey, plant};
 use super::handshake::{self, BridgeFailure, Link, SESSION_EXPIRY_S};
 use super::notification::Notification;
 use super::resync::ResyncTask;
+use super::retry::Retries;
 use crate::connection::{Connection, Driver, claim};
 use crate::context::bridges::{BRIDGE_ID_PREFIX, BridgeStatus};
 use crate::frontend::Hub;
@@ -272,6 +273,7 @@ impl BridgeRunner {
         self.attach(&connection, link).await?;
         runtime.mark("mqtt.bridge-connected");
         let mut stable_at = Some(runtime.mono() + STABLE);
+        let (mut retries, mut must_retry) = (Retries::new(), None);
         let mut report = |is_connected| {
             let (received, sent) = connection.session().take_counts();
             if stable_at
@@ -281,13 +283,23 @@ impl BridgeRunner {
                 info!(runtime, "MQTT bridge {name} is connected to {address}");
                 self.backoff.replace(Backoff::OUTAGE);
             }
+            let mut skips = false;
+            if is_connected && connection.session().remote().held.count() > 0 {
+                self.update(|status| skips = std::mem::take(&mut status.must_skip));
+            }
+            let step = retries.step(&self.hub.ctx, &connection, skips);
+            if is_connected && step.must_reconnect {
+                must_retry = Some(step.rejected.clone());
+            }
+            if step.rejected.is_some() || skips || stable_at.is_none() {
+                self.report_rejected(step.rejected);
+            }
             self.update(|it| {
                 it.is_connected = is_connected;
-                it.failure.take_if(|_| stable_at.is_none());
                 it.received_count += received;
                 it.sent_count += sent;
             });
-            true
+            !step.must_reconnect
         };
         let resync = ResyncTask {
             hub: &self.hub,
@@ -307,6 +319,9 @@ impl BridgeRunner {
         )
         .await;
         report(false);
+        if let Some(Some(rejected)) = must_retry {
+            return Err(BridgeFailure::Rejected(rejected));
+        }
         match ended {
             Either::First(_)
             | Either::Second(Ok(End::Closed(ReasonCode::SERVER_SHUTTING_DOWN))) => Ok(()),
@@ -314,6 +329,20 @@ impl BridgeRunner {
             Either::Second(Ok(_)) => Err(BridgeFailure::Lost),
             Either::Second(Err(rejection)) => Err(rejection.into()),
         }
+    }
+
+    /// Replaces the failure in the status by what is `rejected`, if anything is.
+    fn report_rejected(&self, rejected: Option<String>) {
+        let (runtime, name) = (self.hub.runtime(), &self.definition.name);
+        let failure = rejected.as_ref().map(|rejected| {
+            format!("{rejected}. Remove the cause, or run `highwater bridge skip {name}`")
+        });
+        if let Some(failure) = &failure
+            && self.log.allows(runtime.mono())
+        {
+            warn!(runtime, "MQTT bridge {name} is blocked: {failure}");
+        }
+        self.update(|status| (status.rejected, status.failure) = (rejected, failure));
     }
 
     /// Completes when the bridge must return from a fallback.

@@ -1,9 +1,10 @@
 //! Checks each queued message against the ACLs, and removes those that are denied.
 
-use highwater_protocol_mqtt::QoS;
+use highwater_protocol_mqtt::{QoS, topic};
 use highwater_types::TopicIdPartition;
 
 use super::Connection;
+use crate::context::bridges::BRIDGE_ID_PREFIX;
 use crate::delivery::queue::{Delivery, DeliveryQueue, QueuedSet};
 use crate::session::{Reference, Session};
 
@@ -27,6 +28,29 @@ pub(super) fn is_allowed(
                 .acls
                 .may_subscribe(subscriber.client(), &it.filter)
         })
+}
+
+/// Whether `delivery`, which is denied, must wait because its bridge has lost the right to every filter
+/// that matches it. A name that the ACLs exclude from an allowed filter is not to be forwarded.
+#[cold]
+pub(super) fn stops_bridge(
+    (connection, session): (&Connection, &Session),
+    queued: &QueuedSet,
+    delivery: &Delivery,
+) -> bool {
+    let Connection {
+        hub, subscriber, ..
+    } = connection;
+    if !subscriber.client_id.starts_with(BRIDGE_ID_PREFIX) {
+        return false;
+    }
+    let name = queued.set.publish(queued.set.entry(delivery.index)).topic;
+    let filters = session.subscriptions().iter().map(|(filter, _)| filter);
+    let mut matching = filters
+        .filter(|filter| topic::matches(filter, name))
+        .peekable();
+    matching.peek().is_some()
+        && matching.all(|filter| !hub.delivery.acls.may_subscribe(subscriber.client(), filter))
 }
 
 /// Removes the first message of `queue`, which is denied. It counts as sent, unless another member

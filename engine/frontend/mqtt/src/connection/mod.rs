@@ -8,6 +8,7 @@
 //! One task runs the [`Driver`]. What must wait for another service runs as one of its jobs, so the
 //! connection keeps reading while a write is blocked, and an idle connection holds no future.
 
+mod adoption;
 pub(crate) mod claim;
 pub(crate) mod connect;
 mod denied;
@@ -219,7 +220,7 @@ impl Connection {
 
     /// Performs the effects of `session`, which is this connection's.
     #[inline]
-    fn apply_effects(&self, session: &mut Session) {
+    pub(crate) fn apply_effects(&self, session: &mut Session) {
         if let Some(effects) = session.take_effects() {
             effects.for_each(|effect| self.apply(effect));
         }

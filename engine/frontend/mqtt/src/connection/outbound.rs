@@ -4,7 +4,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 use highwater_metadata::quotas::QuotaKey;
-use highwater_protocol_mqtt::{Property, QoS};
+use highwater_protocol_mqtt::{Property, QoS, ReasonCode};
 use highwater_runtime::{Charge, MqttStep, Writer};
 
 use super::throttle::ConnectionThrottle;
@@ -257,6 +257,9 @@ fn encode_messages(
             if !subscriber.identity.is_exempt
                 && !denied::is_allowed(connection, queued, next, reference)
             {
+                if denied::stops_bridge((connection, session), queued, next) {
+                    return (subscriber.close_reason).set(Some(ReasonCode::NOT_AUTHORIZED));
+                }
                 denied::skip((connection, session), &mut queue);
                 continue 'sets;
             }

@@ -1,7 +1,7 @@
 //! The state of the bridges that run on this broker, for health and metrics.
 
 use highwater_broker::Broker;
-use highwater_metadata::bridges::BridgeDefinition;
+use highwater_metadata::bridges::{BridgeDefinition, default_client_id};
 
 /// The start of the client id of a bridge's stored session. Clients may not use it.
 pub(crate) const BRIDGE_ID_PREFIX: &str = "$bridge/";
@@ -13,6 +13,10 @@ pub struct BridgeStatus {
     pub is_connected: bool,
     /// Why the last connection or attempt failed, unless a connection has lasted since.
     pub failure: Option<String>,
+    /// The messages that wait because one side rejects them, unless a connection has lasted without any.
+    pub rejected: Option<String>,
+    /// Set until the bridge has dropped those messages for an operator.
+    pub must_skip: bool,
     /// The messages that the remote broker has not acknowledged, as of a few seconds ago.
     pub backlog: u64,
     /// If false, `backlog` is a lower bound.
@@ -34,13 +38,7 @@ pub(crate) fn bridge_of<'a>(
 
 /// The client id of `bridge` at its remote broker.
 pub(crate) fn remote_client_id(broker: &Broker, bridge: &BridgeDefinition) -> String {
-    let default = || {
-        format!(
-            "highwater-{}-{}",
-            broker.metadata().state().cluster_id(),
-            bridge.name
-        )
-    };
+    let default = || default_client_id(broker.metadata().state().cluster_id(), &bridge.name);
     bridge.client_id.clone().unwrap_or_else(default)
 }
 

@@ -182,6 +182,18 @@ impl InFlight {
             .is_some()
     }
 
+    /// The message with the packet id `id`.
+    pub(super) fn find(&self, id: u16) -> Option<Reference> {
+        self.position(id).map(|at| self.entries[at].message)
+    }
+
+    /// Lets the PUBLISH `id` be sent again on this connection. Returns `false` if it is acknowledged.
+    pub(super) fn unsend(&mut self, id: u16) -> bool {
+        let entry = self.position(id).map(|at| &mut self.entries[at]);
+        let entry = entry.filter(|entry| entry.next != PacketType::PubComp);
+        entry.map(|entry| entry.is_sent = false).is_some()
+    }
+
     /// Gives up the PUBLISH `id`, which cannot be sent again, and returns its assignment. The client
     /// may hold the id of a QoS 2 message, so that one is released.
     pub(super) fn abandon(&mut self, id: u16) -> Option<Ticket> {

@@ -11,6 +11,7 @@
 mod aliases;
 mod end;
 mod filter_map;
+mod held;
 pub(crate) mod idle_producers;
 mod in_flight;
 pub(crate) mod ledger;
@@ -107,7 +108,7 @@ pub(crate) enum Effect {
     Expired,
     /// A message exceeds the peer's maximum packet size.
     Oversized,
-    /// A message of a bridge was rejected, by either side.
+    /// A message of a bridge was rejected by either side, and is dropped.
     Refused(ReasonCode),
     /// A rare path was taken; the simulator counts these.
     Mark(&'static str),

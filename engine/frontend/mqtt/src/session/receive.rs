@@ -174,6 +174,9 @@ impl Session {
         publish: &Publish<'_>,
         verdict: Verdict,
     ) -> Result<Route, Rejection> {
+        if publish.qos != QoS::AtMostOnce && self.holds_received() {
+            return Ok(Route::Nowhere);
+        }
         let can_report = self.can_report(publish);
         let stored = self
             .stored
@@ -267,9 +270,10 @@ impl Session {
         why: &str,
     ) -> Result<Route, Rejection> {
         if self.remote.is_some() {
-            // Without an acknowledgement the remote broker would send the message for ever.
-            self.effects.push(Effect::Refused(reason));
-            self.respond_to(publish, ReasonCode::SUCCESS);
+            if !self.hold_received(publish, reason) {
+                self.effects.push(Effect::Refused(reason));
+                self.respond_to(publish, ReasonCode::SUCCESS);
+            }
         } else if self.can_report(publish) {
             self.report(publish, reason);
         } else {
@@ -299,8 +303,14 @@ impl Session {
 
     #[inline]
     pub(super) fn respond_to(&mut self, publish: &Publish<'_>, reason: ReasonCode) {
-        let id = publish.packet_id;
-        match publish.qos {
+        if !self.holds_received() {
+            self.acknowledge_publish(publish.packet_id, publish.qos, reason);
+        }
+    }
+
+    #[inline]
+    pub(super) fn acknowledge_publish(&mut self, id: u16, qos: QoS, reason: ReasonCode) {
+        match qos {
             QoS::AtMostOnce => {}
             QoS::AtLeastOnce => self.responses.push(Response::PubAck(id, reason)),
             QoS::ExactlyOnce => self.responses.push(Response::PubRec(id, reason)),
@@ -336,15 +346,14 @@ impl Session {
 
     fn acknowledge(&mut self, packet: PacketType, ack: &Ack<'_>) -> Result<(), Rejection> {
         let (id, reason) = (ack.packet_id, ack.reason);
-        if self.remote.is_some() && reason.is_error() && packet != PacketType::PubComp {
-            // The message stays in flight, so the next connection sends it again.
-            if reason == ReasonCode::QUOTA_EXCEEDED {
-                return Err(Rejection::new(
-                    reason,
-                    "the remote broker reports an exceeded quota",
-                ));
+        if self.remote.is_some() && packet != PacketType::PubComp {
+            if reason.is_error() {
+                if self.hold_sent(id, reason) {
+                    return Ok(());
+                }
+                self.effects.push(Effect::Refused(reason));
             }
-            self.effects.push(Effect::Refused(reason));
+            self.remote().held.settle(id);
         }
         let Ok(acknowledged) = self.in_flight.acknowledge(packet, id, reason) else {
             let why = format_args!("{packet} does not fit the state of packet id {id}");

@@ -8,6 +8,7 @@ use highwater_protocol_mqtt::{Packet, Properties, Publish, QoS, ReasonCode, topi
 use highwater_types::{Offset, TopicIdPartition};
 
 use super::Session;
+use super::held::Held;
 use super::responses::Response;
 use super::resync::{Action, Comparison, Resync};
 use crate::mapping::as_topic_name;
@@ -29,6 +30,10 @@ pub(crate) struct Remote {
     pub(crate) ping_count: u64,
     pub(crate) ping_response_count: u64,
     pub(crate) resync: Resync,
+    /// The options `drop.rejected` and `max.packet.bytes`.
+    pub(crate) drops_rejected: bool,
+    pub(crate) dropped_above_bytes: usize,
+    pub(crate) held: Held,
 }
 
 impl Session {

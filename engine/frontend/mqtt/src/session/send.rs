@@ -7,7 +7,7 @@ use highwater_protocol_mqtt::{
 };
 use highwater_types::plant;
 
-use super::{ClientOptions, Effect, End, Reference, Session};
+use super::{ClientOptions, Effect, End, Reference, Remote, Session};
 use crate::mapping::remaining_seconds;
 
 /// A message for the peer.
@@ -55,7 +55,8 @@ impl Session {
             plant!("resends-ignore-quota" => return true);
             return self.in_flight.has_room_to_resend();
         }
-        qos == QoS::AtMostOnce || self.in_flight.has_room()
+        (qos == QoS::AtMostOnce || self.in_flight.has_room())
+            && !(self.remote.as_ref()).is_some_and(|remote| remote.held.blocks_sending())
     }
 
     /// Encodes `message` up to its payload, which the caller adds. `extra` has its subscription
@@ -71,7 +72,8 @@ impl Session {
         out: &mut BytesMut,
     ) -> bool {
         let is_sent = self.encode(message, (extra, name), out).is_some();
-        if !is_sent {
+        let is_held = |remote: &Remote| remote.held.has_sent(message.reference.packet_id);
+        if !is_sent && !self.remote.as_deref().is_some_and(is_held) {
             self.skip(&message.reference);
         }
         is_sent
@@ -127,12 +129,15 @@ impl Session {
         };
         // The message counts as sent (MQTT 5, 3.1.2.11.4). Whether it fits does not depend on aliases.
         if !fits(&publish, extra) {
-            self.effects.push(Effect::Oversized);
+            self.reject_oversized(&message.reference, &publish, extra);
             return None;
         }
         if publish.dup {
             self.in_flight.resend(packet_id).then_some(())?;
             self.effects.push(Effect::Mark("mqtt.resent"));
+            if let Some(remote) = &mut self.remote {
+                remote.held.set_name(packet_id, publish.topic);
+            }
             plant!("resend-without-dup" => publish.dup = false);
         } else {
             publish.packet_id = self.start_delivery(&message.reference);
@@ -143,6 +148,27 @@ impl Session {
         }
         publish.encode_head(version, Properties::from_encoded(extra), out);
         Some(())
+    }
+
+    /// Handles `publish`, which exceeds the maximum packet size. For a bridge, the limit of the remote
+    /// broker is a rejection like any other.
+    #[cold]
+    fn reject_oversized(&mut self, message: &Reference, publish: &Publish<'_>, extra: &[u8]) {
+        let len = publish.packet_len(self.options.version, Properties::from_encoded(extra));
+        let may_hold = |remote: &Remote| {
+            !remote.drops_rejected
+                && len <= remote.dropped_above_bytes
+                && Some(message.partition) != remote.resync.copies
+        };
+        if message.qos == QoS::AtMostOnce || !self.remote.as_deref().is_some_and(may_hold) {
+            return self.effects.push(Effect::Oversized);
+        }
+        let packet_id = match message.packet_id {
+            0 => self.start_delivery(message),
+            resent => resent,
+        };
+        self.hold_sent(packet_id, ReasonCode::PACKET_TOO_LARGE);
+        self.remote().held.set_name(packet_id, publish.topic);
     }
 
     /// Records that `message` is sent for the first time, and returns its packet id.
@@ -181,6 +207,9 @@ impl Session {
     pub(crate) fn skip(&mut self, message: &Reference) {
         self.save_later();
         if message.is_resend() {
+            if let Some(remote) = &mut self.remote {
+                remote.held.settle(message.packet_id);
+            }
             let ticket = self.in_flight.abandon(message.packet_id);
             self.effects.extend(ticket.map(Effect::AssignmentSettled));
             if message.qos == QoS::ExactlyOnce {
