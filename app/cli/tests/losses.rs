@@ -232,6 +232,17 @@ fn a_stored_session_keeps_its_backlog_until_its_loss_is_confirmed() {
 }
 
 #[test]
+fn deleting_the_member_of_a_shared_subscription_needs_a_confirmation() {
+    let node = Node::start(&[]);
+    let mut worker = TcpStream::connect(&node.mqtt).expect("it listens");
+    let packets = b"\x10\x0d\0\x04MQTT\x04\0\0\0\0\x01w\x82\x0f\0\x01\0\x0a$share/g/a\x01";
+    worker.write_all(packets).expect("it is open");
+    worker.read_exact(&mut [0; 9]).expect("CONNACK and SUBACK");
+    drop(worker);
+    node.asks("session delete w", "last member");
+}
+
+#[test]
 fn disconnect_suggests_the_option_for_a_client_id() {
     let node = Node::start(&[]);
     let _device = node.connect_device();

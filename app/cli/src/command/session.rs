@@ -172,9 +172,7 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     each(&args.client_ids, |client_id| {
         let session = client.session(client_id, args.owner.as_deref());
         let session = session.map_err(|error| client.needs(Right::Cluster("alter"), error))?;
-        let backlog = session.as_ref().and_then(loss::backlog);
-        let loss =
-            backlog.map(|it| format!("Client {client_id:?} never receives its backlog of {it}."));
+        let loss = session.as_ref().map(loss::of_session).unwrap_or_default();
         if !args.loss.review(loss.as_slice())? {
             Ok(())
         } else if client.delete_session(client_id, args.owner.as_deref())? {

@@ -55,6 +55,20 @@ pub fn backlog(session: &SessionDescription) -> Option<String> {
     }
 }
 
+/// What deleting `session` would lose.
+#[must_use]
+pub fn of_session(session: &SessionDescription) -> Vec<String> {
+    let client_id = &session.client_id;
+    let own = backlog(session)
+        .map(|text| format!("Client {client_id:?} never receives its backlog of {text}."));
+    let shared = (session.subscriptions.iter())
+        .filter(|(filter, qos)| filter.starts_with("$share/") && *qos > 0);
+    let shared = shared.map(|(filter, _)| {
+        format!("If client {client_id:?} is the last member of {filter:?}, the messages that wait there are never delivered.")
+    });
+    own.into_iter().chain(shared).collect()
+}
+
 fn check(
     client: &mut Client,
     topic: Option<&str>,

@@ -363,12 +363,30 @@ impl Client {
     /// # Errors
     /// [`ClientError::Rejected`] with the broker's reason. Others: see [`ClientError`].
     pub fn create_partitions(&mut self, name: &str, count: i32) -> Result<(), ClientError> {
+        self.request_partitions(name, count, false)
+    }
+
+    /// Checks that [`Client::create_partitions`] would succeed.
+    ///
+    /// # Errors
+    /// As for that.
+    pub fn validate_partitions(&mut self, name: &str, count: i32) -> Result<(), ClientError> {
+        self.request_partitions(name, count, true)
+    }
+
+    fn request_partitions(
+        &mut self,
+        name: &str,
+        count: i32,
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
         let wanted = CreatePartitionsTopic::default()
             .with_name(TopicName(text(name)))
             .with_count(count)
             .with_assignments(None);
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![wanted])
+            .with_validate_only(validate_only)
             .with_timeout_ms(timeout_ms());
         let response = self.call(&request, CREATE_PARTITIONS_MAX)?;
         for result in response.results {

@@ -56,6 +56,9 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
         .map(|(key, value)| (key, Some(value)))
         .chain(taken.map(|key| (key, None)))
         .collect();
+    if let Some(count) = args.partitions {
+        client.validate_partitions(name, count)?;
+    }
     if !args
         .loss
         .review_settings(&mut client, Some(name), &changes)?

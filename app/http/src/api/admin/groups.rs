@@ -70,6 +70,10 @@ pub(super) fn plan_reset(client: &mut Client, input: PlanReset) -> Outcome {
 
 pub(super) fn reset(client: &mut Client, input: Reset) -> Outcome {
     let group = client.group(&input.group)?;
+    // A commit succeeds or fails for each partition, so an unknown one is rejected before.
+    let partitions = Vec::from_iter(input.offsets.keys().copied());
+    let (cluster, topic) = &client.topic(&input.topic, false)?;
+    client.offsets(cluster, topic, &partitions, OffsetSpec::End)?;
     client.set_offsets(&group, &input.topic, &input.offsets)?;
     done()
 }

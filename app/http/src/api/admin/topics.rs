@@ -54,6 +54,9 @@ pub(super) fn alter(client: &mut Client, input: Alter) -> Outcome {
         let value = value.map(|it| plain(&key, &it)).transpose()?;
         changes.push((key, value));
     }
+    if let Some(count) = input.partitions {
+        client.validate_partitions(&input.name, count)?;
+    }
     if input.dry_run {
         return losses(client, Some(&input.name), &changes);
     }
