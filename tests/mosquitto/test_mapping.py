@@ -14,10 +14,10 @@ from .brokers import highwater
 CODE = "mqtt_unmappable_records"
 
 
-def command(world, line, text="on\n"):
+def command(world, line, text="on\n", code=0):
     done = subprocess.run([world.binary, *line.split(), "-b", world.brokers[0].bootstrap], input=text,
                           capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == code, done.stderr
     return done
 
 
@@ -28,13 +28,13 @@ def test_the_commands_warn_and_health_counts_each_record_once(launcher):
         assert "warning" not in command(world, f"produce {line}").stderr
     assert CODE not in world.get("/health")
 
-    assert "Produce it to lamps" in command(world, "produce mqtt.messages -k lamps/kitchen").stderr
+    assert "highwater map test" in command(world, "produce mqtt.messages -k lamps/kitchen", code=1).stderr
     assert "it has no key" in command(world, "produce lamps").stderr
     assert "not an MQTT topic name" in command(world, "produce lamps -K :", "lamps/a:on\n" * 25_000 + "lamps/+:on\n").stderr
     assert "match lamps/# to mqtt.messages." in command(world, "map delete lamps/#").stderr
     assert "Produce it to mqtt.messages" in command(world, "produce lamps -k lamps/kitchen").stderr
-    eventually(lambda: "produced 4 records" in world.get("/health"), "the warning")
-    assert world.metric("highwater_mqtt_dropped_messages_total", reason="unmappable") == 4
+    eventually(lambda: "produced 3 records" in world.get("/health"), "the warning")
+    assert world.metric("highwater_mqtt_dropped_messages_total", reason="unmappable") == 3
 
     world.cluster.stop()
     world.cluster.start()
@@ -46,7 +46,7 @@ def test_a_user_with_rights_on_one_topic_is_warned_but_learns_no_other_topic(lau
     world = highwater(launcher, {"authorizer.enable": "true", "allow.everyone.if.no.acl.found": "true",
                                  "mqtt.mapping.rules": "lamps/# -> secret"})
     command(world, "acl allow ann all topic:secret cluster")
-    warning = command(world, "produce mqtt.messages -k lamps/a").stderr
+    warning = command(world, "produce mqtt.messages -k lamps/a", code=1).stderr
     assert "to another topic" in warning and "secret" not in warning, warning
 
 
@@ -93,3 +93,32 @@ def test_a_share_consumer_that_comes_before_any_device_gets_the_first_message(la
     eventually(has_start_offset, "the start offset of the group")
     world.connect().publish(Message(name, b"first"))
     eventually(lambda: "first" in output.read_text(), "the first message")
+
+
+def test_a_tombstone_with_the_retain_header_clears_the_retained_message(launcher):
+    world = highwater(launcher)
+    world.connect().publish(Message("config/a", b"secret", 1, True))
+    producer = ck.Producer({"bootstrap.servers": world.cluster.bootstrap})
+    errors = []
+    for headers in ({}, {"mqtt.retain": "1"}):
+        producer.produce("mqtt.messages", None, b"config/a", headers=headers, on_delivery=lambda error, _: errors.append(error))
+        producer.flush(30)
+    assert [error and error.name() for error in errors] == ["INVALID_RECORD", None]
+    assert world.subscriber("config/#").drain() == []
+
+
+def test_an_offline_session_keeps_its_messages_and_their_order_across_many_changes(launcher):
+    world = highwater(launcher)
+    world.session("away", "k/#", "m/#", qos=1).drop()
+    command(world, "produce mqtt.messages -k k/a")
+    command(world, "map set k/# kt")
+    command(world, "map set m/# mt")
+    world.connect().publish(Message("m/a", b"1", 1))
+    command(world, "map delete m/#")
+    world.connect().publish(Message("m/a", b"2", 1))
+    for number in range(70):
+        command(world, f"map set other/{number} other")
+    world.connect().publish(Message("m/a", b"3", 1))
+    got = world.resume("away").take(4)
+    assert [one.payload for one in got if one.topic == "m/a"] == [b"1", b"2", b"3"]
+    assert [one.payload for one in got if one.topic == "k/a"] == [b"on"]

@@ -53,6 +53,11 @@ fn assert_has_mqtt_settings(cluster: &TestCluster, name: &str) {
 }
 
 async fn produce(cluster: &TestCluster, topic: &str, keys: &[Option<&'static str>]) {
+    assert_eq!(try_produce(cluster, topic, keys).await, 0);
+}
+
+/// Returns the error code.
+async fn try_produce(cluster: &TestCluster, topic: &str, keys: &[Option<&'static str>]) -> i16 {
     let metadata = cluster.kafka_client(1).await.metadata(topic).await;
     let leader = metadata.topics[0].partitions[0].leader_id.0 as u8;
     let mut batch = batch_of(&vec!["on"; keys.len()]);
@@ -60,7 +65,7 @@ async fn produce(cluster: &TestCluster, topic: &str, keys: &[Option<&'static str
         record.key = key.map(Into::into);
     }
     let mut client = cluster.kafka_client(leader).await;
-    assert_eq!(client.produce(topic, &batch).await.error_code, 0);
+    client.produce(topic, &batch).await.error_code
 }
 
 #[test]
@@ -146,14 +151,28 @@ fn health_counts_each_unmappable_record_once_and_clears_after_a_minute() {
             Some("+"),
             None,
         ];
-        produce(cluster, "mqtt.messages", &keys).await;
         produce(cluster, "lamps", &keys).await;
-        expect(&["lamps (3)", "mqtt.messages (4)"], 7).await;
+        expect(&["lamps (3)"], 3).await;
         runtime.sleep(Duration::from_secs(60)).await;
         set_rules(cluster, "").await;
-        expect(&[], 7).await;
+        expect(&[], 3).await;
         // Without a rule, the topic may be used for other records.
         produce(cluster, "lamps", &keys).await;
-        expect(&["lamps (2)"], 9).await;
+        expect(&["lamps (2)"], 5).await;
+    });
+}
+
+#[test]
+fn mqtt_messages_rejects_a_record_that_no_subscriber_could_get() {
+    const INVALID_RECORD: i16 = 87;
+    on_both(async |runtime, cluster| {
+        let code = async |key| try_produce(cluster, "mqtt.messages", &[Some("bell"), key]).await;
+        assert_eq!(code(Some("doors/a")).await, 0);
+        set_rules(cluster, "doors/# -> doors, out <- exposed").await;
+        runtime.sleep(PAUSE).await;
+        for key in [Some("doors/a"), Some("out/a"), Some("+"), Some(""), None] {
+            assert_eq!(code(key).await, INVALID_RECORD, "{key:?}");
+        }
+        assert_eq!(code(Some("lamps/a")).await, 0);
     });
 }

@@ -30,6 +30,12 @@ pub trait Frontend: Send + Sync + 'static {
         None
     }
 
+    /// The first record of a producer's `batch` for `mqtt.messages` that must be rejected, by its index,
+    /// and the reason. The result holds for the current routing epoch.
+    fn find_rejected(&self, _batch: &StagedBatch) -> Option<(u32, String)> {
+        None
+    }
+
     /// A producer has appended `batch` at `base` to a topic that stores MQTT messages, or has done so.
     /// Called on the leader, and not for a duplicate.
     fn batch_produced(&self, _partition: TopicIdPartition, _base: Offset, _batch: &StagedBatch) {}

@@ -9,7 +9,8 @@ use super::Rules;
 /// The start of a version in a partition whose leader has not reported its log end offset.
 pub(super) const PENDING: Offset = Offset::MAX;
 
-/// Beyond this many versions, the records of the oldest are mapped by the rules of the next.
+/// Beyond this many versions, the records of the oldest are mapped by the rules of the next. Those of
+/// `mqtt.messages`, which accepts only the keys that it stores, are mapped without rules.
 const VERSIONS_MAX: usize = 64;
 
 /// The rules that apply to a topic from given offsets on.
@@ -163,6 +164,9 @@ impl TopicHistory {
         if self.versions.len() > VERSIONS_MAX {
             let oldest = self.versions.remove(0);
             self.versions[0].starts = oldest.starts;
+            if *self.name == *super::MESSAGES_TOPIC {
+                self.versions[0].rules = Rules::default();
+            }
         }
     }
 

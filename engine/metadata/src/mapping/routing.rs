@@ -15,8 +15,8 @@ use highwater_types::{Offset, RoutingEpoch, TopicId, TopicIdPartition};
 use super::{EndOffsets, Layout, Mapping, Moves, Rules};
 use crate::{MetadataState, Topic};
 
-/// Beyond this many boundaries, the oldest is forgotten.
-const BOUNDARIES_MAX: usize = 64;
+/// Beyond this many boundaries, the oldest is forgotten. Adding and deleting all rules takes half.
+const BOUNDARIES_MAX: usize = 1_024;
 
 /// How publishes are routed, and where that has changed in the logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

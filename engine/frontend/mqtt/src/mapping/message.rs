@@ -174,11 +174,11 @@ pub(crate) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// Returns `None` if the value is null or the key is not a topic name that a client may use.
+    /// Returns `None` if it has no payload, or the key is not a topic name that a client may use.
     pub(crate) fn from_record(frame: &FrameView<'a>) -> Option<Self> {
         Some(Self {
             topic: as_topic_name(frame.key?)?,
-            payload: frame.value?,
+            payload: Self::payload_of(frame)?,
             fields: frame
                 .mqtt()
                 .unwrap_or_else(|| MqttFields::from_headers(frame.headers)),
@@ -186,6 +186,16 @@ impl<'a> Message<'a> {
             timestamp: frame.timestamp,
             is_from_kafka: !frame.flags.has(Flags::ORIGIN_MQTT),
             is_backlog: frame.flags.has(Flags::BACKLOG),
+        })
+    }
+
+    /// The value of `frame`. A Kafka producer's tombstone with `mqtt.retain=1` is an empty message, which
+    /// clears the retained one.
+    #[inline]
+    pub(crate) fn payload_of(frame: &FrameView<'a>) -> Option<&'a [u8]> {
+        frame.value.or_else(|| {
+            let is_from_kafka = !frame.flags.has(Flags::ORIGIN_MQTT);
+            (is_from_kafka && MqttFields::from_headers(frame.headers).retain).then_some(b"")
         })
     }
 

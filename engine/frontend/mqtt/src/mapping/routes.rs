@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use highwater_broker::Broker;
-use highwater_broker::access::await_routing_epoch;
 use highwater_metadata::MetadataState;
 use highwater_metadata::mapping::{
     Layout, MESSAGES_TOPIC, PRESENCE_PREFIX, Rule, Rules, partition_key,
@@ -159,9 +158,4 @@ pub(crate) fn partitions_of(
         Some((0..count).map(key).collect())
     };
     partitions().unwrap_or_default()
-}
-
-/// Completes when the local metadata has a later routing epoch than `fenced`.
-pub(crate) async fn await_epoch_after(broker: &Broker, fenced: RoutingEpoch) {
-    while !await_routing_epoch(broker, fenced.next()).await {}
 }

@@ -108,7 +108,7 @@ impl RecordMapper {
 
     /// The reason, as a clause, if `frame` is not among the [`RecordMapper::messages`].
     pub(crate) fn why_no_message(&self, frame: &FrameView<'_>) -> &'static str {
-        let has_value = frame.value.is_some();
+        let has_value = Message::payload_of(frame).is_some();
         let place = (self.partition, frame.offset);
         let history = self.history.as_ref();
         match history.and_then(|it| unmappable::reason(it, place, frame.key, has_value)) {

@@ -1,14 +1,15 @@
-//! Reports the records that Kafka clients produce to a topic for MQTT messages, and that no
-//! subscriber can get. The leader counts them as it appends them, so each is counted once.
+//! The records that Kafka clients produce to a topic for MQTT messages, and that no subscriber can get.
+//! `mqtt.messages` rejects them. In the topic of a rule, which has other uses too, the leader counts them
+//! as it appends them.
 
 use highwater_broker::Broker;
-use highwater_metadata::mapping::TopicHistory;
+use highwater_metadata::mapping::{MESSAGES_TOPIC, TopicHistory};
 use highwater_protocol_admin::{CheckRecords, RecordCheck};
 use highwater_record::StagedBatch;
 use highwater_runtime::warn;
 use highwater_types::{Offset, TopicIdPartition};
 
-use super::as_topic_name;
+use super::{Message, as_topic_name};
 use crate::context::MqttContext;
 
 pub(super) const NULL_VALUE: &str = "its value is null";
@@ -41,6 +42,38 @@ pub(super) fn reason(
     rules.stores_in(history.name()).then_some(why)
 }
 
+/// See [`highwater_broker::Frontend::find_rejected`].
+pub(crate) fn find_rejected(ctx: &MqttContext, batch: &StagedBatch) -> Option<(u32, String)> {
+    if !ctx.settings.rejects_unmappable {
+        return None;
+    }
+    let state = ctx.broker.metadata().state();
+    let topic = state.topic(MESSAGES_TOPIC)?;
+    let allows_tombstones = || (ctx.broker.metadata().topic_settings(topic).cleanup_policy).compact;
+    // Until a change is complete, either list of rules may come to apply to the record.
+    let layouts = || {
+        [state.routing().layout()]
+            .into_iter()
+            .chain(state.routing().previous())
+    };
+    (0..).zip(batch.frames()).find_map(|(index, frame)| {
+        let is_elsewhere =
+            |name| layouts().any(|layout| layout.rules().topic_of(name) != MESSAGES_TOPIC);
+        let why = match frame.key.map(as_topic_name) {
+            None => NO_KEY,
+            Some(None) => INVALID_KEY,
+            Some(Some(name)) if is_elsewhere(name) => OTHER_TOPIC,
+            _ if Message::payload_of(&frame).is_none() && !allows_tombstones() => NULL_VALUE,
+            _ => return None,
+        };
+        let why = format!(
+            "MQTT subscribers cannot get this record: {why}. To store such records, set \
+             mqtt.reject.unmappable.records=false"
+        );
+        Some((index, why))
+    })
+}
+
 /// Counts and logs the unmappable records of `batch`, which was appended at `base`.
 pub(crate) fn count(
     ctx: &MqttContext,
@@ -57,7 +90,7 @@ pub(crate) fn count(
             &history,
             (partition, offset),
             frame.key,
-            frame.value.is_some(),
+            Message::payload_of(&frame).is_some(),
         )?;
         Some((offset, why))
     });

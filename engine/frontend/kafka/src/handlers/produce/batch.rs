@@ -230,6 +230,10 @@ impl BatchAppender<'_> {
         }
         appended.map_err(|rejection| match rejection {
             AppendRejection::Partition(error) => self.to_rejection(partition, wire, error),
+            AppendRejection::Unmappable(index, why) => BatchRejection {
+                records: vec![(index as _, why.clone())],
+                ..BatchRejection::new(ResponseError::InvalidRecord, why)
+            },
             other => BatchRejection::new(other.wire(), other.to_string()),
         })
     }
