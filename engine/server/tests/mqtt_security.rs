@@ -1,6 +1,7 @@
 //! Tests of MQTT login, ACLs and session ownership, on in-memory brokers.
 
 mod acls;
+mod changed_users;
 pub mod client;
 mod large;
 mod login;

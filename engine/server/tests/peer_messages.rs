@@ -79,6 +79,11 @@ fn the_messages_of_level_3_have_their_golden_bytes() {
         exchange(ReportReaderLosses(mqtt), [()]),
         exchange(ClearReaderLosses(missed), [losses]),
         exchange(health::AcknowledgeLosses {}, [reasons]),
+        exchange(
+            DescribeRejected {},
+            [vec![("b".to_owned(), "r".to_owned())]],
+        ),
+        exchange(SkipRejected("b".to_owned()), [None, Some("r".to_owned())]),
         mqtt::queued().concat(),
         links::dropping(),
         links::lost_offsets().concat(),

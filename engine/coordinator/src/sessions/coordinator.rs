@@ -1,5 +1,6 @@
 //! The state machine for the sessions of one partition.
 
+mod adoption;
 mod requests;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -52,13 +53,14 @@ impl Machine for SessionCoordinator {
                 key,
                 request,
                 room,
+                retained,
             } => match writer.retry_at_ms {
                 Some(_) => {
                     effects.push(Effect::Respond(token, self.without_writing(&key, &request)))
                 }
-                None => self.request(now, (token, key), request, *room),
+                None => self.request(now, (token, key), request, *room, retained),
             },
-            Event::BrokerLost(node, incarnation, live_ms) => {
+            Event::BrokerLost(node, incarnation, retained) => {
                 let owned = self
                     .sessions
                     .connected
@@ -70,9 +72,9 @@ impl Machine for SessionCoordinator {
                     .cloned()
                     .collect::<Vec<_>>()
                 {
-                    if let Some(live_ms) = live_ms {
+                    if retained.is_late {
                         self.wills
-                            .allow_superseding(&key, live_ms, &mut self.writer);
+                            .allow_superseding(&key, retained.served, &mut self.writer);
                     }
                     self.disconnect(now, &key, DisconnectReason::BrokerLost);
                 }

@@ -29,7 +29,7 @@ pub use coordinator::SessionCoordinator;
 pub use presence::{DisconnectReason, PresenceEvent};
 pub use record::{SessionField, SessionLoader, imported_session, rewrite_field, stored_client_id};
 pub use usage::{Room, SessionUsage, UsageChange};
-pub use wills::Will;
+pub use wills::{RetainedEnds, Will};
 
 use crate::machine::{Signal, Token};
 
@@ -46,11 +46,12 @@ pub enum Event {
         request: SessionRequest,
         /// What the broker's limits allow.
         room: Box<Room>,
+        /// For the will of the requesting connection.
+        retained: RetainedEnds,
     },
     /// The connections of this incarnation of a broker are gone. One event ends a bounded number of
     /// them, so repeat it while [`SessionCoordinator::owners`] lists the broker.
-    /// The last field is a wall-clock time before the failure, in ms, if its wills can be superseded.
-    BrokerLost(BrokerId, u64, Option<i64>),
+    BrokerLost(BrokerId, u64, RetainedEnds),
     /// The result of [`Call::PrepareWills`].
     WillsPrepared(Vec<PreparedWills>),
     /// The result of [`Call::PublishWills`]: the wills are committed.

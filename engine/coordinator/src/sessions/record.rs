@@ -8,7 +8,7 @@
 //!                       | presence address opt | progress bytes
 //! 1 u16 | session key   subscription bytes
 //!       | filter bytes
-//! 2 u16 | session key   delay_s u32 | will bytes | connected_ms i64 | can be superseded u8
+//! 2 u16 | session key   delay_s u32 | will bytes | retained end u64 | can be superseded u8
 //!                       | grace_s u16
 //! 3 u16 | partition     batch bytes | count u32 | session key*
 //! 4 u16                 coordinator time u64
@@ -113,7 +113,7 @@ impl Key {
                 let will = wills.stored.get(id)?;
                 out.put_u32(will.delay_s);
                 put_bytes(&mut out, &will.message);
-                out.put_i64(will.connected_ms);
+                out.put_u64(will.retained_end.0);
                 out.put_u8(will.can_be_superseded.into());
                 out.put_u16(will.grace_s);
             }
@@ -357,7 +357,7 @@ impl Loader<SessionCoordinator> for SessionLoader {
                 let will = Will {
                     delay_s: input.u32()?,
                     message: input.copied_bytes()?,
-                    connected_ms: input.i64()?,
+                    retained_end: highwater_types::Offset(input.u64()?),
                     can_be_superseded: input.u8()? != 0,
                     grace_s: input.u16()?,
                 };

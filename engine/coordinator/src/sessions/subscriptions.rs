@@ -51,6 +51,10 @@ impl Subscriptions {
         self.all.is_empty()
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &[u8])> {
+        self.all.iter().map(|(filter, value)| (filter, &**value))
+    }
+
     pub(super) fn into_filters(self) -> impl Iterator<Item = Arc<str>> {
         self.all.into_iter().map(|(filter, _)| filter)
     }

@@ -151,6 +151,7 @@ impl Harness {
             key,
             request,
             room,
+            retained: Default::default(),
         });
         self.response.take()
     }
@@ -361,7 +362,7 @@ fn the_will_of_a_lost_broker_is_due_after_its_delay_or_the_expiry_whichever_is_f
         let mut harness = Harness::default();
         harness.connect(1, true, expiry_s, Some(delay_s));
         harness.restart();
-        harness.handle(Event::BrokerLost(BrokerId(1), 7, None));
+        harness.handle(Event::BrokerLost(BrokerId(1), 7, Default::default()));
         assert_eq!(
             harness.save(1, 1, expiry_s, None),
             Some(SessionResponse::Fenced)

@@ -84,6 +84,7 @@ impl SessionUsage {
             }
             SessionRequest::Describe
             | SessionRequest::Find
+            | SessionRequest::Adopt { .. }
             | SessionRequest::ReplaceWillCredential { .. }
             | SessionRequest::StartPresence { .. }
             | SessionRequest::ListOnline { .. } => (0, 0),

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use highwater_types::{Knob, SessionKey, SessionResponse, SessionWill, TopicIdPartition};
+use highwater_types::{Knob, Offset, SessionKey, SessionResponse, SessionWill, TopicIdPartition};
 
 use super::record::Key;
 use super::usage::{UsageChanges, will_bytes};
@@ -31,11 +31,20 @@ const WAIT_MS: u64 = 1_000;
 /// The pause before wills without a target partition are prepared again, in ms.
 const ROUTE_BACKOFF_MS: u64 = 1_000;
 
-/// How much earlier than its coordinator a moved client may learn of the disconnect, in ms.
-const MOVE_NOTICE_MS: i64 = 1_000;
-
 /// Bounds the work of one tick.
 const GRACE_PERIODS_PER_TICK: Knob<usize> = Knob::new("mqtt.will.tick.grace.periods", 256);
+
+/// What `__mqtt_retained` had reached at some points in the life of a connection. A late "offline" must
+/// not replace the "online" of a device that has returned under a new client id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RetainedEnds {
+    /// An offset that it has reached by now.
+    pub current: Offset,
+    /// An offset that it had reached before the connection's broker failed or began to move its clients.
+    pub served: Option<Offset>,
+    /// Whether a failure of that broker has delayed the will, so that it can be superseded.
+    pub is_late: bool,
+}
 
 /// A stored will.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,21 +52,21 @@ pub struct Will {
     pub(super) delay_s: u32,
     /// The encoded message.
     pub message: Bytes,
-    /// A wall-clock time at which the connection was open, in ms.
-    pub connected_ms: i64,
-    /// Whether a retained publish since `connected_ms` supersedes the will.
+    /// An offset that `__mqtt_retained` had reached before the connection ended.
+    pub retained_end: Offset,
+    /// Whether another client's retained message from `retained_end` on supersedes the will.
     pub can_be_superseded: bool,
     /// The length of its grace period while that runs, otherwise 0.
     pub(super) grace_s: u16,
 }
 
 impl Will {
-    pub(super) fn new(will: &SessionWill, connected_ms: i64) -> Self {
+    pub(super) fn new(will: &SessionWill, retained_end: Offset) -> Self {
         Self {
             delay_s: will.delay_s,
             // The request's buffer may be much larger than the will.
             message: Bytes::copy_from_slice(&will.message),
-            connected_ms,
+            retained_end,
             can_be_superseded: false,
             grace_s: 0,
         }
@@ -162,15 +171,17 @@ impl Wills {
         }
     }
 
-    /// Lets a retained publish since `live_ms` supersede the will of `key`, if it has one.
+    /// Lets a retained message from the offset `served` on supersede the will of `key`, if it has one.
+    /// Without that offset, each one since the CONNECT does.
     pub(super) fn allow_superseding(
         &mut self,
         key: &SessionKey,
-        live_ms: i64,
+        served: Option<Offset>,
         writer: &mut SessionWriter,
     ) {
         if let Some(will) = self.stored.get_mut(key) {
-            (will.connected_ms, will.can_be_superseded) = (will.connected_ms.max(live_ms), true);
+            will.retained_end = served.unwrap_or(will.retained_end);
+            will.can_be_superseded = true;
             writer.mark_dirty(Key::Will(key.clone()));
         }
     }
@@ -183,11 +194,10 @@ impl Wills {
         grace_s: u16,
         writer: &mut SessionWriter,
     ) {
-        if let Some(will) = self.stored.get_mut(key).filter(|_| grace_s > 0) {
+        if let Some(will) = self.stored.get_mut(key) {
             will.grace_s = grace_s;
             self.grace.start(key, now.mono_ms, grace_s);
-            // A late "offline" must not replace the "online" of a device with a new client id.
-            self.allow_superseding(key, now.wall_ms - MOVE_NOTICE_MS, writer);
+            writer.mark_dirty(Key::Will(key.clone()));
         }
     }
 

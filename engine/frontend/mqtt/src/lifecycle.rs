@@ -10,6 +10,7 @@ use highwater_broker::access::Router;
 use highwater_broker::{Frontend, UnreadRecords};
 use highwater_metadata::settings;
 use highwater_metadata::state::{PRESENCE_TOPIC, QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC};
+use highwater_protocol_admin as admin;
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::Handlers;
 use highwater_record::StagedBatch;
@@ -23,7 +24,7 @@ use crate::frontend::drain::{self, Drain};
 use crate::frontend::{Hub, MqttFrontend, sys};
 use crate::mapping::{rules, topics, unmappable};
 use crate::shared_subscription::SharedSubscriptionDispatchers;
-use crate::store::{WillRecovery, internal_topics, takeover};
+use crate::store::{WillRecovery, internal_topics, readmission, takeover};
 use crate::unread::queue::requests;
 use crate::unread::watch::UnreadWatch;
 use crate::{bridge, connection, crash_recovery, peer};
@@ -50,7 +51,7 @@ impl Hub {
     ) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
-            self.ctx.add_listener();
+            self.ctx.add_listener(&listener.0);
             let serve = move |reader, writer, client, entry| {
                 let accepted_at = self.runtime().mono();
                 connection::serve(
@@ -123,6 +124,10 @@ impl MqttFrontend {
             hub.runtime().spawn("mqtt internal topics", task);
             let task = requests::run(Arc::clone(&self.ctx), Rc::clone(router));
             hub.runtime().spawn("mqtt copy requests", task);
+            if !self.ctx.broker.is_alone() {
+                let task = readmission::run(Rc::clone(router), self.registry.clone());
+                hub.runtime().spawn("mqtt readmission", task);
+            }
         }
     }
 
@@ -137,12 +142,6 @@ impl MqttFrontend {
             }
         }
         // These wait for other brokers, so each has a task of its own.
-        self.repeat("mqtt missed claims", &router, async |frontend, router| {
-            frontend
-                .missed_claims
-                .resend(router, &frontend.registry)
-                .await;
-        });
         runtime.spawn(
             "mqtt retention limit",
             Arc::clone(&self).refresh_retention_limits(Rc::clone(&router)),
@@ -169,6 +168,10 @@ impl MqttFrontend {
             self.ctx.availability.watch_lease(runtime.mono());
             let mut drain = Drain::default();
             self.repeat("mqtt drain", &router, async move |it, _| drain.step(it));
+            let (this, router) = (Arc::clone(&self), Rc::clone(&router));
+            runtime.spawn("mqtt serving reports", async move {
+                this.store.serving.run(&this.ctx, &router).await;
+            });
         }
         while !broker.is_stopping() {
             drop(metadata_changed.take());
@@ -235,6 +238,7 @@ impl Frontend for MqttFrontend {
         {
             self.store.coordinators.apply_leadership_changes();
         }
+        readmission::close_if_fenced_without_epoch(&self.ctx.broker, &self.registry);
         self.ctx.metadata_watch.on_change();
     }
 
@@ -249,6 +253,10 @@ impl Frontend for MqttFrontend {
             .state()
             .topic_history(partition.topic)?;
         history.next_mapped(partition.partition, from)
+    }
+
+    fn find_rejected(&self, batch: &StagedBatch) -> Option<(u32, String)> {
+        unmappable::find_rejected(&self.ctx, batch)
     }
 
     fn batch_produced(&self, partition: TopicIdPartition, base: Offset, batch: &StagedBatch) {
@@ -274,6 +282,18 @@ impl Frontend for MqttFrontend {
     fn add_handlers(self: Arc<Self>, handlers: &mut Handlers) {
         handlers.add(&self, async |this, _, peer::Takeover(claims)| {
             Ok(takeover::handle(this.ctx.broker.runtime(), &this.registry, &claims).await)
+        });
+        handlers.add(
+            &self,
+            async |this, from, request: peer::ListMissedClaims| {
+                takeover::handle_list(&this.ctx.broker, &this.missed_claims, from.node, &request)
+            },
+        );
+        handlers.add(&self, async |this, from, peer::ReportServing(end)| {
+            this.store
+                .serving
+                .handle_report(&this.ctx.broker, from, end);
+            Ok(())
         });
         handlers.add(&self, async |this, _, it: peer::FilteredRead| {
             Ok(filtered::handle(&this.ctx.broker, it).await)
@@ -333,6 +353,12 @@ impl Frontend for MqttFrontend {
         });
         handlers.add(&self, async |this, _, peer::HasQueuedTopic(partition)| {
             requests::handle_has_topic(&this.ctx.broker, partition)
+        });
+        handlers.add(&self, async |this, _, admin::DescribeRejected {}| {
+            bridge::retry::handle_describe(&this.ctx)
+        });
+        handlers.add(&self, async |this, _, admin::SkipRejected(name)| {
+            bridge::retry::handle_skip(&this.ctx, &name).await
         });
         self.add_browse_handlers(handlers);
         self.add_admin_handlers(handlers);

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use highwater_codec::{encoded, tagged};
-use highwater_types::{Offset, ProducerIdAndEpoch, RoutingEpoch, TopicId, TopicIdPartition};
+use highwater_types::{
+    FenceEpoch, Offset, ProducerIdAndEpoch, RoutingEpoch, TopicId, TopicIdPartition,
+};
 
 use crate::message;
 
@@ -15,6 +17,19 @@ message! {
         pub batch: Bytes,
         /// Whether the batch may use the disk's reserve, because no client can send it again.
         pub uses_reserve: bool,
+    } -> AppendOutcome;
+
+    /// Like [`Append`], for the records of the sender's client connections. The leader appends them
+    /// only if it knows the fencing `known`, and the sender was not fenced after `admitted`.
+    key 30, version 2: AppendForClients {
+        /// The topic and partition.
+        pub partition: TopicIdPartition,
+        /// As in [`Append`].
+        pub batch: Bytes,
+        /// The sender's fence epoch when it last knew that the connections were not replaced.
+        pub admitted: FenceEpoch,
+        /// The latest fence epoch in the sender's metadata.
+        pub known: FenceEpoch,
     } -> AppendOutcome;
 
     /// Like [`Append`], for a caller that does not retry and needs the offset. The response
@@ -74,8 +89,9 @@ pub enum AppendOutcome {
     Committed,
     /// The confirmed leader lacks the producer's previous batch.
     SequenceGap,
-    /// The batch has an old routing epoch, and no leader will append it any more. An earlier attempt
-    /// may have stored it: the value is the response to [`NextSequence`] for its producer.
+    /// The batch has an old routing epoch or fence epoch, and no leader will append it any more. An
+    /// earlier attempt may have stored it: the value is the response to [`NextSequence`] for its
+    /// producer.
     Fenced(i32),
 }
 

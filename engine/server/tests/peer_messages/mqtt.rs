@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use highwater_frontend_mqtt::peer::*;
+use highwater_protocol_peer::{AppendForClients, AppendOutcome};
 use highwater_types::*;
 
 use super::sample::{Sample, exchange};
@@ -157,12 +158,29 @@ pub(super) fn queued() -> Vec<Vec<Sample>> {
         },
         copied: (Offset(2), end),
     };
+    let adopt = SessionOperation {
+        key: SessionKey::new("c".into(), "u"),
+        request: SessionRequest::Adopt {
+            connection: CONNECTION,
+        },
+    };
+    let (admitted, fenced) = (FenceEpoch(1), FenceEpoch(2));
+    let append = AppendForClients {
+        partition,
+        batch: "b".into(),
+        admitted,
+        known: fenced,
+    };
     vec![
         exchange(list, [Vec::new()]),
         exchange(CopyUnread(vec![source]), [vec![progress]]),
         exchange(ReadQueued { source, filters }, [records]),
         exchange(DeleteQueued { partition, end }, [()]),
         exchange(HasQueuedTopic(partition), [true]),
+        exchange(ListMissedClaims { admitted, fenced }, [None, Some(vec![3])]),
+        exchange(ReportServing(end), [()]),
+        exchange(adopt, [SessionResponse::Fenced]),
+        exchange(append, [AppendOutcome::Committed]),
     ]
 }
 

@@ -4,6 +4,7 @@ import time
 from dataclasses import replace
 
 from harness.checks import equal, eventually
+from harness.mqtt import wire
 from harness.mqtt.wire import Message
 
 from .failures import others
@@ -169,7 +170,7 @@ def a_restarted_single_node_publishes_its_wills_before_any_new_message(world):
     world.subscriber("w/#").expect(online, ordered=False)
 
 
-@case("wills", nodes=(3,), settings=(*ONE_COORDINATOR, "mqtt.will.skip.superseded=true"), processes=True)
+@case("wills", nodes=(3,), settings=ONE_COORDINATOR, processes=True)
 def a_killed_nodes_retained_will_is_skipped_if_another_client_has_replaced_the_message(world):
     def online(name):
         return replace(will(name, retain=True), payload=b"online")
@@ -184,3 +185,24 @@ def a_killed_nodes_retained_will_is_skipped_if_another_client_has_replaced_the_m
     world.connect(node=2).publish(online("returns"))
     eventually(lambda: published(world), "the wills", 40, 1)
     world.subscriber("w/#").expect([online("returns"), will("absent", retain=True), will("silent", retain=True)], ordered=False)
+
+
+@with_processes
+def a_node_that_hung_stores_nothing_of_a_replaced_connection_and_keeps_the_others(world):
+    def state(value):
+        return Message("state", value, 1, True)
+
+    lead_everything(world, 2)
+    moving, staying = world.connect("moving", node=1), world.connect("staying", node=1, will=will("staying"))
+    moving.publish(state(b"0"))
+    world.cluster.pause(1)
+    moving.send(wire.publish(state(b"1"), moving.next_id()))
+    staying.send(wire.publish(Message("reading", b"during the pause", 0)))
+    moved = world.connect("moving", node=2)
+    moved.publish(state(b"1"), state(b"2"))
+    moved.disconnect()
+    world.cluster.resume(1)
+    staying.publish(Message("reading", b"after it", 1))
+    world.cluster.await_whole()
+    equal([one.value for one in world.kafka().records()], [b"0", b"1", b"2", b"during the pause", b"after it"], "values")
+    world.subscriber("state").expect([state(b"2")])

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_log::{AppendError, Log};
+use highwater_metadata::mapping::MESSAGES_TOPIC;
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Ack, Acks, Appended, Partition, Pressure, ProduceError};
 use highwater_protocol_peer::{
@@ -13,12 +14,25 @@ use highwater_record::{CrcSeed, StagedBatch};
 use highwater_runtime::WriteClass;
 use highwater_types::{LimitExceeded, Principal, ProducerId, TopicIdPartition};
 
-use super::{MirroredTopic, routing_epoch};
+use super::{MirroredTopic, Origin, routing_epoch};
 use crate::Broker;
 
 /// Maximum size of a stored batch. Followers fetch a batch whole, in one message with other
 /// records.
 pub(super) const STORED_BYTES_MAX: usize = PEER_FRAME_BYTES_MAX - (8 << 20);
+
+/// Where the records of a batch come from.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Source<'a> {
+    /// A broker's own records, or those of its clients if batches are not fenced.
+    Broker,
+    /// Records that no client can send again, and that may therefore use the disk's reserve.
+    Wills,
+    /// A client of this user, which has chosen the batch's producer id.
+    Producer(&'a Principal),
+    /// The client connections of a broker.
+    Connections(Origin),
+}
 
 /// Why a batch was not appended.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +58,9 @@ pub enum AppendRejection {
     /// The producer is new in the partition, and its user has too many.
     #[error("{0}. Reuse producers, raise that limit, or wait for producer.eviction.min.idle.ms")]
     TooManyProducers(Box<LimitExceeded>),
+    /// No MQTT subscriber could get the record with this index; a retry fails too.
+    #[error("{1}")]
+    Unmappable(u32, String),
     /// A link mirrors the topic; a retry fails too.
     #[error(transparent)]
     Mirrored(MirroredTopic),
@@ -68,13 +85,20 @@ pub fn append_to_leader(
     acks: Acks,
     sender: Option<&Principal>,
 ) -> Result<Appended, AppendRejection> {
+    check_space(broker, partition)?;
+    let source = sender.map_or(Source::Broker, Source::Producer);
+    append_with_space(broker, partition, settings, batch, original, acks, source)
+}
+
+#[inline]
+fn check_space(broker: &Broker, partition: &Partition) -> Result<(), AppendRejection> {
     if broker.disk_is_full() {
         return Err(AppendRejection::DiskFull);
     }
     if broker.ctx.link_backlog.holds_back(partition.key()) {
         return Err(AppendRejection::AwaitsLink);
     }
-    append_with_space(broker, partition, settings, batch, original, acks, sender)
+    Ok(())
 }
 
 /// Whether a writer to `partition`, of a topic with `settings`, should wait until the packer has
@@ -129,7 +153,7 @@ fn append_with_space(
     batch: &mut StagedBatch,
     original: Option<Bytes>,
     acks: Acks,
-    sender: Option<&Principal>,
+    source: Source<'_>,
 ) -> Result<Appended, AppendRejection> {
     if batch.len() > STORED_BYTES_MAX {
         return Err(AppendRejection::TooLarge(batch.len()));
@@ -139,10 +163,25 @@ fn append_with_space(
     if settings.timestamp_type == TimestampType::LogAppendTime {
         batch.stamp_append_time(now_ms);
     }
-    // An MQTT batch must not be appended once its topic name may map to another partition (ADR 21).
-    let batch_routing_epoch = routing_epoch::of_batch(batch.bytes());
-    let is_routing_current =
-        || batch_routing_epoch.is_none_or(|epoch| epoch == routing_epoch::current(broker));
+    let (sender, origin) = match source {
+        Source::Producer(sender) => (Some(sender), None),
+        Source::Connections(origin) => (None, Some(origin)),
+        Source::Broker | Source::Wills => (None, None),
+    };
+    // An MQTT batch must not be appended once its topic name may map to another partition, or once
+    // its connections may have been replaced (ADR 21).
+    let mut batch_routing_epoch = routing_epoch::of_batch(batch.bytes());
+    if batch_routing_epoch.is_none() && &*partition.name().topic == MESSAGES_TOPIC {
+        batch_routing_epoch = Some(routing_epoch::current(broker));
+        let mut frontends = broker.ctx.frontends.iter();
+        if let Some((index, why)) = frontends.find_map(|frontend| frontend.find_rejected(batch)) {
+            return Err(AppendRejection::Unmappable(index, why));
+        }
+    }
+    let is_current = || {
+        batch_routing_epoch.is_none_or(|epoch| epoch == routing_epoch::current(broker))
+            && origin.is_none_or(|origin| origin.is_current(&broker.metadata().state()))
+    };
     let producer = sender.zip(batch.facts().producer);
     // Making space for a new producer locks other partitions. So if its user is at the limit, the
     // append is rejected under this partition's lock, and repeated after the eviction.
@@ -152,13 +191,13 @@ fn append_with_space(
             log.producers().get(producer.id).is_none()
                 && charge_producer(broker, sender, producer.id).is_err()
         });
-        over_limit.is_none() && is_routing_current()
+        over_limit.is_none() && is_current()
     };
     let mut appended = partition.append_if(batch, original, acks, now_ms, &mut is_admitted);
     if let Some((sender, producer)) = over_limit {
         admit_producer(broker, sender, producer.id)
             .map_err(|exceeded| AppendRejection::TooManyProducers(Box::new(exceeded)))?;
-        appended = partition.append_if(batch, None, acks, now_ms, &mut |_| is_routing_current());
+        appended = partition.append_if(batch, None, acks, now_ms, &mut |_| is_current());
     }
     match appended {
         Err(ProduceError::Log(AppendError::Producer(_))) if broker.lease_expired() => {
@@ -178,14 +217,14 @@ fn append_with_space(
 
 /// Handles [`Append`]. The batch is appended before the first await, so the batches of one peer
 /// connection keep their order.
-pub(crate) async fn handle_append(
+pub(super) async fn handle_append(
     broker: &Arc<Broker>,
     key: TopicIdPartition,
     bytes: Bytes,
-    uses_reserve: bool,
+    source: Source<'static>,
 ) -> Response<Append> {
     let committed = match StagedBatch::from_bytes(&bytes, CrcSeed::new(key.topic, key.partition)) {
-        Ok(mut batch) => append_and_commit(broker, key, &mut batch, uses_reserve),
+        Ok(mut batch) => append_and_commit(broker, key, &mut batch, source),
         Err(corrupt) => return Err(PeerRejection::Impossible(corrupt.to_string())),
     };
     drop(bytes);
@@ -198,14 +237,15 @@ pub(super) fn append_and_commit(
     broker: &Arc<Broker>,
     key: TopicIdPartition,
     batch: &mut StagedBatch,
-    uses_reserve: bool,
+    source: Source<'static>,
 ) -> impl Future<Output = Response<Append>> + use<> {
     let catalog = broker.catalog();
     let replica = catalog.with_key(key).zip(catalog.with_id(key.topic));
     let appended = replica.map(|(partition, topic)| {
         let settings = &topic.settings;
-        let appended = if uses_reserve && broker.disk_space().admits(WriteClass::Wills, 0) {
-            append_with_space(broker, partition, settings, batch, None, Acks::All, None)
+        let uses_reserve = matches!(source, Source::Wills);
+        let space = if uses_reserve && broker.disk_space().admits(WriteClass::Wills, 0) {
+            Ok(())
         } else if broker.ctx.link_backlog.holds_back(key) {
             Err(AppendRejection::AwaitsLink)
         } else if awaits_space(broker, partition, settings) {
@@ -213,18 +253,19 @@ pub(super) fn append_and_commit(
             broker.runtime().mark("budget.throttled");
             Err(AppendRejection::DiskFull)
         } else {
-            append_to_leader(broker, partition, settings, batch, None, Acks::All, None)
+            check_space(broker, partition)
         };
+        let appended = space.and_then(|()| {
+            append_with_space(broker, partition, settings, batch, None, Acks::All, source)
+        });
         if let (Err(_), Some(producer)) = (&appended, &batch.facts().producer) {
             partition.record_rejection(producer);
         }
         appended.map(|appended| appended.ack)
     });
-    let fenced = batch.facts().producer.filter(|_| {
-        matches!(appended, Some(Err(_)))
-            && routing_epoch::of_batch(batch.bytes())
-                .is_some_and(|epoch| epoch < routing_epoch::current(broker))
-    });
+    let is_rejected = matches!(appended, Some(Err(_)));
+    let fenced =
+        (batch.facts().producer).filter(|_| is_rejected && is_fenced(broker, batch, source));
     let broker = Arc::clone(broker);
     async move {
         if let Some(producer) = fenced {
@@ -252,4 +293,11 @@ pub(super) fn append_and_commit(
             Some(Err(error)) => Err(PeerRejection::unavailable(error)),
         }
     }
+}
+
+/// Whether no leader that has the metadata of `broker` appends `batch`.
+fn is_fenced(broker: &Broker, batch: &StagedBatch, source: Source<'_>) -> bool {
+    let state = broker.metadata().state();
+    routing_epoch::of_batch(batch.bytes()).is_some_and(|epoch| epoch < state.routing().epoch())
+        || matches!(source, Source::Connections(origin) if origin.is_fenced(&state))
 }

@@ -249,7 +249,11 @@ pub(crate) async fn handle_append_once(
     };
     let appended = match appended {
         Ok(appended) => appended,
-        Err(error @ (AppendRejection::TooLarge(_) | AppendRejection::Mirrored(_))) => {
+        Err(
+            error @ (AppendRejection::TooLarge(_)
+            | AppendRejection::Mirrored(_)
+            | AppendRejection::Unmappable(..)),
+        ) => {
             return impossible(error.to_string());
         }
         // Recovery may find the batch of a failed write.

@@ -16,6 +16,7 @@ mod controller;
 mod live_offsets;
 pub mod message_topics;
 mod mirrored;
+mod origin;
 mod read;
 mod read_by_key;
 mod router;
@@ -27,13 +28,13 @@ use std::sync::Arc;
 
 use highwater_partition::Partition;
 use highwater_protocol_peer::{
-    AnyResponse, Append, AppendOnce, CommittedEnd, EncodedRequest, Handlers, NextSequence, Pending,
-    Read, SeekQuery,
+    AnyResponse, Append, AppendForClients, AppendOnce, CommittedEnd, EncodedRequest, Handlers,
+    NextSequence, Pending, Read, SeekQuery,
 };
 use highwater_types::{Offset, TopicIdPartition};
 
-use append::handle_append;
 pub use append::{AppendRejection, admit_producer, append_to_leader, awaits_packer};
+use append::{Source, handle_append};
 pub use browse::{BROWSER_CLIENT_ID, BrowseError, WRITE_TIMEOUT, await_quota};
 use browse::{handle_append_once, handle_seek};
 pub use controller::{
@@ -41,6 +42,7 @@ pub use controller::{
 };
 pub use live_offsets::LiveOffsets;
 pub use mirrored::{MirroredTopic, append_mirrored};
+use origin::Origin;
 pub use read::{RESPONSE_TIMEOUT, ReadFailure, Records, read_local, read_uncommitted};
 use read::{handle_committed_end, handle_read};
 pub use read_by_key::read_by_key;
@@ -48,7 +50,9 @@ pub use router::Router;
 pub use routing_epoch::{await_routing_epoch, fenced_end};
 pub use sequence::encode_batch;
 use sequence::handle_next_sequence;
-pub use writer::{Completer, DELIVERY_TIMEOUT, DeliveryFailed, PartitionWriter, Receipt, Reroute};
+pub use writer::{
+    Completer, DELIVERY_TIMEOUT, DeliveryFailed, Fencing, PartitionWriter, Receipt, Reroute,
+};
 
 use crate::Broker;
 
@@ -88,13 +92,20 @@ pub fn call_encoded(broker: &Broker, request: EncodedRequest) -> Pending<AnyResp
 /// Adds the handlers of the requests with which a [`Router`] appends and reads.
 pub(crate) fn add_handlers(broker: &Arc<Broker>, handlers: &mut Handlers) {
     handlers.add(broker, async |broker, _, request: Append| {
-        handle_append(
-            &broker,
-            request.partition,
-            request.batch,
-            request.uses_reserve,
-        )
-        .await
+        let source = if request.uses_reserve {
+            Source::Wills
+        } else {
+            Source::Broker
+        };
+        handle_append(&broker, request.partition, request.batch, source).await
+    });
+    handlers.add(broker, async |broker, from, request: AppendForClients| {
+        let source = Source::Connections(Origin {
+            broker: from.node,
+            admitted: request.admitted,
+            known: request.known,
+        });
+        handle_append(&broker, request.partition, request.batch, source).await
     });
     handlers.add(broker, async |broker, _, request: AppendOnce| {
         handle_append_once(&broker, request.partition, request.batch).await

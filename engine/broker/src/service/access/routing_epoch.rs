@@ -70,7 +70,7 @@ pub async fn fenced_end(
     Ok(end)
 }
 
-/// The response to a batch of `producer` whose routing epoch is older than this broker's.
+/// The response to a batch of `producer` whose routing epoch or fence epoch is outdated.
 pub(super) async fn reject(
     broker: &Broker,
     key: TopicIdPartition,

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use highwater_partition::Partition;
 use highwater_protocol_peer::{Append, NextSequence, PeerRejection, Response};
 use highwater_record::{CrcSeed, StagedBatch};
-use highwater_types::{LeaderEpoch, Offset, ProducerIdAndEpoch, TopicIdPartition};
+use highwater_types::{FenceEpoch, LeaderEpoch, Offset, ProducerIdAndEpoch, TopicIdPartition};
 
-use super::Router;
 use super::read::{NO_REPLICA, RESPONSE_TIMEOUT, await_final_end};
+use super::{Origin, Router};
 use crate::Broker;
 
 /// The bytes of `batch` for [`Router::append`] to `partition`.
@@ -30,6 +30,21 @@ impl Router {
             batch,
             uses_reserve: false,
         };
+        self.call_leader(partition, call, RESPONSE_TIMEOUT).await
+    }
+
+    /// Like [`Router::append`], for the records of a client connection. `admitted` is as in
+    /// [`super::Fencing`].
+    pub async fn append_for_client(
+        &self,
+        partition: TopicIdPartition,
+        batch: Bytes,
+        admitted: FenceEpoch,
+    ) -> Response<Append> {
+        let Some(origin) = Origin::local(&self.broker, admitted) else {
+            return self.append(partition, batch).await;
+        };
+        let call = origin.request(partition, batch);
         self.call_leader(partition, call, RESPONSE_TIMEOUT).await
     }
 

@@ -22,12 +22,12 @@ use highwater_record::{BatchBuilder, Flags, Producer, StagedBatch};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Gauge, interval, warn};
 use highwater_types::{
-    BrokerId, Knob, LeaderEpoch, ProducerEpoch, ProducerId, TopicIdPartition, plant,
+    BrokerId, FenceEpoch, Knob, LeaderEpoch, ProducerEpoch, ProducerId, TopicIdPartition, plant,
 };
 
-use super::append::append_and_commit;
-use super::{Router, encode_batch, next_producer_id};
-pub use fenced::Reroute;
+use super::append::{Source, append_and_commit};
+use super::{Origin, Router, encode_batch, next_producer_id};
+pub use fenced::{Fencing, Reroute};
 use receipt::Outcome;
 pub use receipt::{Completer, DeliveryFailed, Receipt};
 
@@ -72,21 +72,22 @@ struct Queue {
 impl PartitionWriter {
     /// Starts a writer on the calling core. Its batches have the batch-level `flags`.
     pub fn new(router: &Rc<Router>, partition: TopicIdPartition, flags: Flags) -> Self {
-        Self::with_reroute(router, partition, flags, None)
+        Self::with_fencing(router, partition, flags, None)
     }
 
-    /// Like [`PartitionWriter::new`], for records of one routing epoch. Once the leader has fenced
-    /// that epoch, `reroute` gets the batches that are not stored.
-    pub fn with_reroute(
+    /// Like [`PartitionWriter::new`], for records of one routing epoch and one fence epoch.
+    pub fn with_fencing(
         router: &Rc<Router>,
         partition: TopicIdPartition,
         flags: Flags,
-        reroute: Option<Reroute>,
+        fencing: Option<Fencing>,
     ) -> Self {
+        let (admitted, reroute) = fencing.map(|given| (given.admitted, given.reroute)).unzip();
         let queue = Rc::default();
         let task = WriterTask {
             router: Rc::clone(router),
             partition,
+            admitted,
             queue: Rc::clone(&queue),
             producer: None,
             batches: VecDeque::new(),
@@ -168,6 +169,8 @@ struct Attempt {
 struct WriterTask {
     router: Rc<Router>,
     partition: TopicIdPartition,
+    /// See [`Fencing::admitted`].
+    admitted: Option<FenceEpoch>,
     queue: Rc<RefCell<Queue>>,
     /// The producer fields of the first of `batches`; `None` until an id is allocated.
     producer: Option<Producer>,
@@ -284,8 +287,10 @@ impl WriterTask {
             let producer = earlier.fold(first, |producer, (batch, _)| after(producer, batch));
             let batch = &mut self.batches[index].0;
             batch.set_producer(producer);
+            let origin =
+                (self.admitted).and_then(|epoch| Origin::local(&self.router.broker, epoch));
             self.in_flight.push_back(Attempt {
-                response: send_to(&self.router, leader, self.partition, batch),
+                response: send_to(&self.router, leader, self.partition, batch, origin),
                 was_first: index == 0,
             });
         }
@@ -401,12 +406,18 @@ fn send_to(
     leader: BrokerId,
     partition: TopicIdPartition,
     batch: &mut StagedBatch,
+    origin: Option<Origin>,
 ) -> Pin<Box<dyn Future<Output = Response<Append>>>> {
     if leader == router.broker.metadata().broker() {
-        return Box::pin(append_and_commit(&router.broker, partition, batch, false));
+        let source = origin.map_or(Source::Broker, Source::Connections);
+        return Box::pin(append_and_commit(&router.broker, partition, batch, source));
     }
     router.broker.runtime().mark("writer.forwarded");
     let batch = encode_batch(partition, batch);
+    if let Some(origin) = origin {
+        let response = router.call(leader, origin.request(partition, batch), RESPONSE_TIMEOUT);
+        return Box::pin(async move { response.await.map_err(PeerRejection::unavailable)? });
+    }
     let request = Append {
         partition,
         batch,

@@ -15,7 +15,7 @@ use crate::sessions::presence::{DisconnectReason, weight};
 use crate::sessions::record::Key;
 use crate::sessions::table::Session;
 use crate::sessions::usage::{Room, acquire_bytes, session_bytes, subscription_bytes};
-use crate::sessions::wills::{Waiter, Will};
+use crate::sessions::wills::{RetainedEnds, Waiter, Will};
 
 /// The length of [`SessionCoordinator::ended`].
 const ENDED_MAX: usize = 256;
@@ -55,6 +55,7 @@ impl SessionCoordinator {
         (token, key): (Token, SessionKey),
         request: SessionRequest,
         room: Room,
+        retained: RetainedEnds,
     ) {
         // One copy of the session key serves all indexes.
         let known = self.sessions.by_key.get_key_value(&key);
@@ -63,7 +64,7 @@ impl SessionCoordinator {
         let (response, waiter) = match request {
             SessionRequest::Acquire(acquire) => {
                 let wants_presence = acquire.presence_address.is_some();
-                let response = match self.acquire(now, &key, acquire, room) {
+                let response = match self.acquire(now, &key, acquire, room, retained) {
                     SessionResponse::Acquired { epoch, resumed }
                         if wants_presence
                             && self.sessions.by_key[&key].presence_address.is_none() =>
@@ -101,7 +102,13 @@ impl SessionCoordinator {
                 let page = self.list_online(&key, &prefix);
                 return self.writer.respond(token, page);
             }
-            SessionRequest::Save(save) => (self.save(now, &key, save, room), Waiter::Save),
+            SessionRequest::Save(save) => {
+                (self.save(now, &key, save, room, retained), Waiter::Save)
+            }
+            SessionRequest::Adopt { connection } => {
+                let response = self.adopt(now, &key, connection);
+                return self.writer.respond(token, response);
+            }
             SessionRequest::Describe => {
                 let session = self.sessions.by_key.get(&key);
                 let described = session.map(|it| Box::new(self.describe(&key, it)));
@@ -232,6 +239,7 @@ impl SessionCoordinator {
         key: &SessionKey,
         acquire: AcquireSession,
         room: Room,
+        retained: RetainedEnds,
     ) -> SessionResponse {
         if let Some(response) = self.check_acquire(key, &acquire, room) {
             return response;
@@ -263,7 +271,7 @@ impl SessionCoordinator {
         let is_stored = expiry_s > 0 || will.is_some() || presence_address.is_some();
         // This cancels a will that is delayed (3.1.3.2.2) or in its grace period.
         let has_cancelled_will = self.wills.stored.contains_key(key);
-        let will = will.map(|it| Will::new(&it, now.wall_ms));
+        let will = will.map(|it| Will::new(&it, retained.current));
         self.wills.set(key, will, &mut self.writer);
         let old = self.sessions.remove(key);
         if old.is_none() && !is_stored {
@@ -305,6 +313,7 @@ impl SessionCoordinator {
         key: &SessionKey,
         save: SaveSession,
         room: Room,
+        retained: RetainedEnds,
     ) -> SessionResponse {
         let owned = self
             .sessions
@@ -317,7 +326,7 @@ impl SessionCoordinator {
                 if let Err(no_room) = check_growth(key, session, &save, room) {
                     return self.reject(SessionResponse::TooManyBytes, no_room);
                 }
-                self.apply(now, key, &save);
+                self.apply(now, key, &save, retained);
                 true
             }
             Some(_) => false,
@@ -340,7 +349,7 @@ impl SessionCoordinator {
         }
     }
 
-    fn apply(&mut self, now: Now, key: &SessionKey, save: &SaveSession) {
+    fn apply(&mut self, now: Now, key: &SessionKey, save: &SaveSession, retained: RetainedEnds) {
         let mut session = self.sessions.remove(key).expect("the caller has checked");
         (session.snapshot, session.expiry_s) = (save.number, save.expiry_s);
         // The copies do not keep the buffer of a whole peer connection alive.
@@ -363,8 +372,16 @@ impl SessionCoordinator {
         if discards_will {
             self.wills.set(key, None, &mut self.writer);
         }
-        if let Some(ConnectionEnd::Moved { grace_s }) = save.end {
+        let mut is_late = save.end.is_some() && retained.is_late;
+        if let Some(ConnectionEnd::Moved {
+            grace_s: grace_s @ 1..,
+        }) = save.end
+        {
             self.wills.start_grace(now, key, grace_s, &mut self.writer);
+            is_late = true;
+        }
+        if is_late {
+            (self.wills).allow_superseding(key, retained.served, &mut self.writer);
         }
         if let Some(end) = save.end {
             self.disconnect(now, key, DisconnectReason::of(end, save.close_reason));

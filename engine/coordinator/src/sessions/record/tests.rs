@@ -46,7 +46,7 @@ fn sample() -> (SessionLoader, Vec<Key>) {
     let will = Will {
         delay_s: 1,
         message: "will".into(),
-        connected_ms: 2,
+        retained_end: highwater_types::Offset(2),
         can_be_superseded: true,
         grace_s: 3,
     };

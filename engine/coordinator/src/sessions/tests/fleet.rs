@@ -20,7 +20,7 @@ fn presence_events_keep_their_order_across_restarts() {
     harness.connect(2, true, 0, None);
     harness.is_partition_down = false;
     harness.restart();
-    harness.handle(Event::BrokerLost(BrokerId(1), 7, None));
+    harness.handle(Event::BrokerLost(BrokerId(1), 7, Default::default()));
     harness.restart();
     assert_eq!(
         harness.published,
@@ -77,7 +77,7 @@ fn a_fleet_ends_with_linear_work_and_leaves_only_tombstones() {
     }
     harness.restart();
     while harness.machine.owners().next().is_some() {
-        harness.handle(Event::BrokerLost(BrokerId(1), 7, None));
+        harness.handle(Event::BrokerLost(BrokerId(1), 7, Default::default()));
     }
     assert_eq!(harness.machine.due_will_count(0), WILLS);
     while harness.machine.due_will_count(0) > 0 {

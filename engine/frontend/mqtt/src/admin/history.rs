@@ -12,7 +12,7 @@ use highwater_runtime::interval;
 use highwater_runtime::task::{LocalBoxFuture, timeout, yield_now};
 use highwater_types::{Offset, TopicId, TopicIdPartition};
 
-use crate::context::authorization::AclSnapshot;
+use crate::context::authorization::{AclSnapshot, history_start_ms};
 use crate::delivery::filtered;
 use crate::frontend::MqttFrontend;
 use crate::mapping::has_expired;
@@ -127,6 +127,9 @@ impl MqttFrontend {
             {
                 is_complete &= searched.is_some();
                 merge(&mut all, found, limit);
+            }
+            if let Some(start_ms) = history_start_ms(&self.ctx.security, who) {
+                all.retain(|(_, message)| message.timestamp >= start_ms);
             }
             Ok((all.into_iter().map(|(_, it)| it).collect(), is_complete))
         })

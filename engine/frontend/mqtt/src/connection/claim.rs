@@ -14,12 +14,12 @@ use highwater_runtime::task::timeout;
 use highwater_types::{ConnectionEnd, SessionKey, SessionWill, plant};
 
 use super::resume::Resumed;
-use super::{Connection, Driver, presence};
+use super::{Connection, Driver, adoption, presence};
 use crate::context::authorization::session_key;
+use crate::context::registry::Registration;
 use crate::frontend::Hub;
 use crate::session::ClientOptions;
 use crate::store::format::encode_will;
-use crate::store::registry::Registration;
 use crate::store::{self, AcquireError, SessionHandle, Snapshot, takeover};
 
 /// How long a CONNECT waits for the client's previous connection, whose publishes are retried for
@@ -61,6 +61,9 @@ pub(crate) async fn establish(
     let is_conditional = |it| matches!(it, Property::UserProperty(IF_UNUSED_PROPERTY, _));
     if connect.properties.into_iter().any(is_conditional) {
         Box::pin(check_unused(hub, &key)).await?;
+    }
+    if let Some(will) = connect.will.filter(|will| will.retain) {
+        frontend.store.serving.report_soon(will.topic);
     }
     let registration = take_over(hub, key, is_assigned).await?;
     // The local session of an outbound bridge has no socket, and so no port.
@@ -133,8 +136,11 @@ async fn take_over(
     }
     let is_local = is_assigned;
     plant!("takeover-local-only" => let is_local = true);
-    let is_claimed =
-        is_local || takeover::claim(&hub.router, &frontend.missed_claims, &registration).await;
+    let claim = || takeover::claim(&hub.router, &frontend.missed_claims, &registration);
+    let is_claimed = is_local
+        || timeout(runtime, PREVIOUS_TIMEOUT, claim())
+            .await
+            .ok_or(ReasonCode::SERVER_UNAVAILABLE)?;
     if frontend.ctx.is_unavailable() {
         return Err(ReasonCode::SERVER_UNAVAILABLE);
     }
@@ -172,9 +178,16 @@ async fn acquire(
             ),
         }
     });
-    let acquired = handle.acquire(&hub.router, (connect.clean_start, will), || {
-        registration.is_held()
-    });
+    let acquired = async {
+        let is_held = || registration.is_held();
+        let state = (handle.acquire(&hub.router, (connect.clean_start, will), is_held)).await?;
+        let is_empty = (state.as_ref()).is_none_or(|(subscriptions, _)| subscriptions.is_empty());
+        let is_kept = !connect.clean_start && handle.expiry_s.get() > 0;
+        if is_empty && is_kept && adoption::is_due(hub, identity, &handle.key).await {
+            return handle.adopt(&hub.router).await;
+        }
+        Ok(state)
+    };
     match timeout(hub.runtime(), SESSION_TIMEOUT, Box::pin(acquired)).await {
         Some(Ok(None)) => Ok(None),
         Some(Ok(Some(state))) => {

@@ -16,8 +16,8 @@ use super::jobs::{Job, Jobs};
 use super::outbound::Outbound;
 use super::pipeline::{self, PipelineCharge};
 use super::{Connection, FLUSH_TIMEOUT, presence, refill, replay, sys};
+use crate::context::registry::Registration;
 use crate::session::{End, InFlight, Rejection, Stored};
-use crate::store::registry::Registration;
 
 /// How long a closing connection waits for the commits that its last responses depend on.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);

@@ -43,8 +43,11 @@ const LAST_INPUT_BYTES_MAX: u32 = 16 << 20;
 pub(super) struct Inbound {
     /// The appends that the session waits for, oldest first.
     receipts: VecDeque<Receipt>,
-    /// `Router::failed_deliveries` when `receipts` were last checked.
-    failed_deliveries: u64,
+    /// The sum of `Router::failed_deliveries` and the admitted fence epoch, neither of which falls,
+    /// when `receipts` and `replaced` were last checked.
+    disruptions: u64,
+    /// See `ClientRegistry::replaced`.
+    replaced: Option<ReasonCode>,
     /// The QoS 2 publishes that wait for the round in progress.
     next_round: Option<Box<Round>>,
     throttle: ConnectionThrottle,
@@ -69,7 +72,8 @@ impl Inbound {
     pub(super) fn new(connection: &Connection) -> Self {
         Self {
             receipts: VecDeque::new(),
-            failed_deliveries: 0,
+            disruptions: 0,
+            replaced: None,
             next_round: None,
             throttle: ConnectionThrottle::default(),
             time_throttle: ConnectionThrottle::default(),
@@ -80,16 +84,25 @@ impl Inbound {
     /// Reports the committed appends to the session.
     ///
     /// # Errors
-    /// An append has failed.
+    /// An append has failed, or the connection may have been replaced.
     #[inline]
     pub(super) fn poll_commits(
         &mut self,
         context: &mut Context<'_>,
         connection: &Connection,
     ) -> Result<(), Rejection> {
-        let failed = connection.hub.router.failed_deliveries();
-        let mut has_failure =
-            std::mem::replace(&mut self.failed_deliveries, failed) != failed && self.has_failure();
+        let hub = &connection.hub;
+        let disruptions = hub.router.failed_deliveries() + hub.publisher.update_admitted().0;
+        let mut has_failure = false;
+        if std::mem::replace(&mut self.disruptions, disruptions) != disruptions {
+            let (who, client_id) = connection.subscriber.client();
+            self.replaced = (self.replaced).or(hub.publisher.replaced(client_id, who.user()));
+            has_failure = self.has_failure();
+        }
+        // Its receipts complete although its records are dropped.
+        if let Some(reason) = self.replaced {
+            return Err(reason.into());
+        }
         while let Some(Poll::Ready(result)) = self
             .receipts
             .front_mut()
@@ -137,7 +150,7 @@ impl Inbound {
         let Some(round) = self
             .next_round
             .take_if(|_| !jobs.is_running(Job::Round))
-            .filter(|_| !self.has_failure())
+            .filter(|_| !self.has_failure() && self.replaced.is_none())
         else {
             return Ok(());
         };

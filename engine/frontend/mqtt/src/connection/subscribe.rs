@@ -13,6 +13,7 @@ use highwater_runtime::task::{timeout, yield_now};
 use highwater_types::{Resource, plant};
 
 use super::{Connection, presence};
+use crate::context::authorization::history_start_ms;
 use crate::context::stats;
 use crate::delivery::presence::OFF_REASON;
 use crate::delivery::queue::RetainedScan;
@@ -162,6 +163,12 @@ impl Connection {
         if !topic::is_valid_filter(filter) {
             return Err(ReasonCode::TOPIC_FILTER_INVALID);
         }
+        if filter.starts_with("$queue/") || filter.starts_with("$exclusive/") {
+            self.log_unsupported(
+                "$queue and $exclusive are not supported; use $share/GROUP/FILTER",
+            );
+            return Err(ReasonCode::TOPIC_FILTER_INVALID);
+        }
         if (is_replay(filter) || is_replay(topic_filter(filter)))
             && replay::start_of(filter, 0).is_none()
         {
@@ -219,6 +226,8 @@ impl Connection {
             let Some(target) = replay::start_of(it.filter, runtime.wall_ms().max(0)) else {
                 continue;
             };
+            let earliest_ms = history_start_ms(&self.hub.ctx.security, &self.subscriber.identity);
+            let target = replay::not_before(target, earliest_ms);
             count += 1;
             if count > PACKET_REPLAYS_MAX {
                 self.log_unsupported("a SUBSCRIBE starts more than 32 replays");

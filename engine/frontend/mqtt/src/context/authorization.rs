@@ -182,6 +182,14 @@ pub(crate) fn may_publish(
     )
 }
 
+/// The time before which `who` gets no past messages, which were those of a deleted user with its name.
+pub(crate) fn history_start_ms(security: &Security, who: &Identity) -> Option<i64> {
+    security
+        .users()
+        .recreated_ms(who.user())
+        .filter(|_| !who.is_exempt)
+}
+
 /// The key of the session that `user` has with `client_id`.
 pub(crate) fn session_key(client_id: Arc<str>, user: &str) -> SessionKey {
     // A bridge keeps its session when its local.user changes. No client can have its client id.

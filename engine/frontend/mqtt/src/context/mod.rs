@@ -8,6 +8,7 @@ pub(crate) mod counters;
 pub(crate) mod dialer;
 mod disconnects;
 mod metadata_watch;
+pub(crate) mod registry;
 pub(crate) mod stats;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_broker::{Broker, ClientQuotas, Security};
-use highwater_metadata::settings::{HostNames, MqttSettings};
+use highwater_metadata::settings::{ClientAuth, HostNames, Listener, MqttSettings};
 use highwater_runtime::{Lock, LogLimiter, Table};
 use highwater_types::MemoryKind;
 
@@ -52,6 +53,7 @@ pub(crate) struct MqttContext {
     pub(crate) unmappable_log: LogLimiter,
 
     has_listener: AtomicBool,
+    admits_anonymous: AtomicBool,
 }
 
 impl MqttContext {
@@ -87,12 +89,24 @@ impl MqttContext {
             unmappable_log: LogLimiter::default(),
 
             has_listener: AtomicBool::new(false),
+            admits_anonymous: AtomicBool::new(false),
         })
     }
 
-    /// Notes that a core serves a listener.
-    pub(crate) fn add_listener(&self) {
+    /// Notes that a core serves `listener`.
+    pub(crate) fn add_listener(&self, listener: &Listener) {
         self.has_listener.store(true, Ordering::Relaxed);
+        let tls = listener.tls.as_ref();
+        let is_open = match listener.security.has_sasl() {
+            true => listener.mqtt_login.allows_anonymous,
+            false => tls.is_none_or(|tls| tls.client_auth != ClientAuth::Required),
+        };
+        self.admits_anonymous.fetch_or(is_open, Ordering::Relaxed);
+    }
+
+    /// Whether a client can connect to this broker as `ANONYMOUS`.
+    pub(crate) fn admits_anonymous(&self) -> bool {
+        self.admits_anonymous.load(Ordering::Relaxed)
     }
 
     /// Whether this broker serves MQTT clients.

@@ -62,6 +62,15 @@ pub(crate) fn start_of(filter: &str, now_ms: i64) -> Option<SeekTarget> {
     Some(SeekTarget::Time(time_ms.max(0)))
 }
 
+/// The later of `target`, which is from [`start_of`], and the time `earliest_ms`.
+pub(crate) fn not_before(target: SeekTarget, earliest_ms: Option<i64>) -> SeekTarget {
+    match (target, earliest_ms) {
+        (_, None) => target,
+        (SeekTarget::Time(ms), Some(earliest_ms)) => SeekTarget::Time(ms.max(earliest_ms)),
+        (_, Some(earliest_ms)) => SeekTarget::Time(earliest_ms),
+    }
+}
+
 /// Whether the replay `filter` asks for a message at the end of its history.
 pub(crate) fn notifies(filter: &str) -> bool {
     filter

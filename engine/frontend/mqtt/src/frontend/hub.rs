@@ -45,7 +45,7 @@ impl Hub {
     pub(crate) fn for_this_core(frontend: &Arc<MqttFrontend>) -> Rc<Self> {
         let ctx = Arc::clone(&frontend.ctx);
         let router = Router::new(Arc::clone(&ctx.broker));
-        let publisher = Publisher::new(&frontend.ctx, &router);
+        let publisher = Publisher::new(&frontend.ctx, &frontend.registry, &router);
         Rc::new(Self {
             delivery: DeliveryHub::new(&ctx, Rc::clone(&router), frontend.mailboxes.add()),
             ctx,

@@ -13,14 +13,14 @@ use highwater_broker::{Broker, ClientQuotas, Security};
 use highwater_runtime::Lock;
 
 use crate::context::MqttContext;
+use crate::context::registry::ClientRegistry;
 use crate::context::stats::MqttStats;
 use crate::delivery::mailbox::Mailboxes;
 use crate::retained::RetainedStore;
 use crate::shared_subscription::SharedSubscriptionDispatchers;
 use crate::store::SessionStore;
 use crate::store::deletion::SessionDeletion;
-use crate::store::registry::ClientRegistry;
-use crate::store::takeover::MissedClaims;
+use crate::store::missed_claims::MissedClaims;
 use crate::unread::queue::QueueStore;
 
 pub use hub::Hub;
@@ -30,7 +30,7 @@ pub struct MqttFrontend {
     pub(crate) ctx: Arc<MqttContext>,
     pub(crate) registry: ClientRegistry,
     pub(crate) mailboxes: Mailboxes,
-    pub(crate) missed_claims: MissedClaims,
+    pub(crate) missed_claims: Lock<MissedClaims>,
     pub(crate) retained: RetainedStore,
     pub(crate) queue: QueueStore,
     pub(crate) store: Arc<SessionStore>,
@@ -55,7 +55,7 @@ impl MqttFrontend {
         Arc::new(Self {
             registry: ClientRegistry::new(ctx.broker.metadata().broker()),
             mailboxes: Mailboxes::default(),
-            missed_claims: MissedClaims::default(),
+            missed_claims: Lock::default(),
             retained: RetainedStore::new(&ctx.broker),
             queue: QueueStore::default(),
             dispatchers: SharedSubscriptionDispatchers::new(&ctx, &store),

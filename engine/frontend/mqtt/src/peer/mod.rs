@@ -8,8 +8,8 @@ mod shared_subscription;
 use bytes::Bytes;
 use highwater_protocol_peer::{encoded, message, tagged};
 use highwater_types::{
-    BrokerId, Offset, RoutingEpoch, SessionInfo, SessionKey, SessionRequest, SessionResponse,
-    TopicId, TopicIdPartition,
+    BrokerId, FenceEpoch, Offset, RoutingEpoch, SessionInfo, SessionKey, SessionRequest,
+    SessionResponse, TopicId, TopicIdPartition,
 };
 
 pub use browse::{
@@ -97,6 +97,18 @@ message! {
         /// The routing epoch that the leader must know.
         pub epoch: RoutingEpoch,
     } -> Offset;
+
+    /// Asks which session keys the receiver has granted without the sender, because that was fenced.
+    /// The response has their CRC-32C, or is `None` if the receiver does not know all of them.
+    key 220, version 1: ListMissedClaims {
+        /// The claims during this fencing of the sender, and during earlier ones, do not count.
+        pub admitted: FenceEpoch,
+        /// The sender's last fencing, which has ended.
+        pub fenced: FenceEpoch,
+    } -> Option<Vec<u32>>;
+
+    /// Reports that the sender has served its clients after `__mqtt_retained` had reached this offset.
+    key 221, version 1: ReportServing(pub Offset) -> ();
 }
 
 encoded! {

@@ -11,11 +11,12 @@ use highwater_protocol_peer::{AppendOutcome, PeerRejection};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Charge, Lock, interval};
-use highwater_types::{Growth, Knob, OwnerTag, Principal, RoutingEpoch, TopicIdPartition};
+use highwater_types::{
+    FenceEpoch, Growth, Knob, OwnerTag, Principal, RoutingEpoch, TopicIdPartition,
+};
 
 use super::{Blocked, Publisher, RecordEncoder};
 use crate::context::MqttContext;
-use crate::mapping::routes::await_epoch_after;
 use crate::mapping::{OwnedPublish, checksum};
 use crate::session::Rejection;
 use crate::session::idle_producers::IdleProducers;
@@ -149,7 +150,8 @@ async fn store(owner: &impl RoundOwner, mut messages: Vec<Message>) -> Result<()
             broker.runtime().mark("mqtt.qos2-numbered");
         }
         for (route @ (partition, epoch), producer, batch) in numbered {
-            match append(owner, route, producer, &batch).await? {
+            let admitted = owner.publisher().update_admitted();
+            match append(owner, route, admitted, producer, &batch).await? {
                 AppendOutcome::Committed => {
                     let next = producer.base_sequence + batch.len() as i32;
                     owner.ledger().set_stored_below(partition, next);
@@ -161,7 +163,7 @@ async fn store(owner: &impl RoundOwner, mut messages: Vec<Message>) -> Result<()
                     broker.runtime().mark("mqtt.qos2-fenced");
                     owner.ledger().set_stored_below(partition, next);
                     owner.ledger().restart(partition);
-                    await_epoch_after(broker, epoch).await;
+                    owner.publisher().await_newer(epoch, admitted).await;
                 }
             }
         }
@@ -256,10 +258,14 @@ async fn number(
 async fn append(
     owner: &impl RoundOwner,
     (partition, routing_epoch): Route,
+    admitted: FenceEpoch,
     producer: Producer,
     messages: &[&Message],
 ) -> Result<AppendOutcome, Rejection> {
     let client_id = owner.client_id();
+    if let Some(reason) = owner.publisher().replaced(client_id, owner.user()) {
+        return Err(reason.into());
+    }
     let encoder = RecordEncoder {
         settings: &owner.ctx().settings,
         client_id,
@@ -278,7 +284,11 @@ async fn append(
     }
     let batch = access::encode_batch(partition, &mut batch.finish());
     loop {
-        match owner.router().append(partition, batch.clone()).await {
+        match owner
+            .router()
+            .append_for_client(partition, batch.clone(), admitted)
+            .await
+        {
             Ok(outcome) => return Ok(outcome),
             Err(PeerRejection::Impossible(why)) => {
                 return Err(Rejection::new(ReasonCode::SERVER_BUSY, why));

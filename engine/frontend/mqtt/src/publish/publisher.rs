@@ -1,33 +1,40 @@
 //! Appends the publishes of all connections of a core, through one writer per partition.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_broker::Broker;
-use highwater_broker::access::{DeliveryFailed, PartitionWriter, Receipt, Reroute, Router};
+use highwater_broker::access::{
+    self, DeliveryFailed, Fencing, PartitionWriter, Receipt, Reroute, Router,
+};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::MqttSettings;
-use highwater_protocol_mqtt::Publish;
+use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord, StagedBatch};
-use highwater_runtime::Table;
 use highwater_runtime::task::{Semaphore, timeout};
-use highwater_types::{MemoryKind, RoutingEpoch, TopicIdPartition, plant};
+use highwater_runtime::{Table, interval};
+use highwater_types::{FenceEpoch, MemoryKind, RoutingEpoch, TopicIdPartition, plant};
 
 use super::fair_writer::FairWriter;
 use crate::context::MqttContext;
-use crate::mapping::routes::{Routes, await_epoch_after};
+use crate::context::authorization::session_key;
+use crate::context::registry::ClientRegistry;
+use crate::mapping::routes::Routes;
 use crate::mapping::{self, topics};
 
-/// How long a fenced batch waits for the metadata that its leader has.
+/// How long a fenced batch waits for the metadata that its leader has, or for the readmission.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A core's writers for the mapped topics.
 pub(crate) struct Publisher {
     ctx: Arc<MqttContext>,
     router: Rc<Router>,
+    registry: ClientRegistry,
+    /// The result of the last [`Publisher::update_admitted`].
+    admitted: Cell<FenceEpoch>,
     state: RefCell<State>,
     topic_creation: Semaphore,
     pub(super) round_memory: Table,
@@ -37,17 +44,18 @@ pub(crate) struct Publisher {
 #[derive(Default)]
 struct State {
     current: Writers,
-    /// The writers of earlier routing epochs that may have uncommitted batches.
+    /// The writers of earlier epochs that may have uncommitted batches.
     retired: Vec<Writers>,
     /// The versions of the metadata and of the catalog that `current` reflects.
     versions: Option<(u64, u64)>,
     headers: HeadersBuilder,
 }
 
-/// The writers of one routing epoch. A writer is started by its first record.
+/// The writers of one routing epoch and fence epoch. A writer is started by its first record.
 #[derive(Default)]
 struct Writers {
     routes: Routes,
+    admitted: FenceEpoch,
     by_partition: BTreeMap<TopicIdPartition, FairWriter>,
 }
 
@@ -62,10 +70,16 @@ pub(crate) enum Blocked {
 }
 
 impl Publisher {
-    pub(crate) fn new(ctx: &Arc<MqttContext>, router: &Rc<Router>) -> Rc<Self> {
+    pub(crate) fn new(
+        ctx: &Arc<MqttContext>,
+        registry: &ClientRegistry,
+        router: &Rc<Router>,
+    ) -> Rc<Self> {
         Rc::new(Self {
             ctx: Arc::clone(ctx),
             router: Rc::clone(router),
+            registry: registry.clone(),
+            admitted: Cell::default(),
             state: RefCell::default(),
             topic_creation: Semaphore::new(1),
             core_count: ctx.broker.settings().memory.threads,
@@ -104,6 +118,34 @@ impl Publisher {
         writer
             .push(who.owner(), writer_count, broker.limit_monitor(), push)
             .map_err(Blocked::Backpressure)
+    }
+
+    /// Gives the publishes from now on the fence epoch up to which the connections are admitted, and
+    /// returns it. When it changes, a connection must check [`Publisher::replaced`] before it publishes.
+    #[inline]
+    pub(crate) fn update_admitted(&self) -> FenceEpoch {
+        let admitted = self.registry.admitted();
+        if self.admitted.replace(admitted) != admitted {
+            self.state.borrow_mut().versions = None;
+        }
+        admitted
+    }
+
+    /// See [`ClientRegistry::replaced`].
+    #[cold]
+    pub(crate) fn replaced(&self, client_id: &str, user: &str) -> Option<ReasonCode> {
+        self.registry.replaced(&session_key(client_id.into(), user))
+    }
+
+    /// Waits until one of the epochs is outdated for which a leader has fenced a batch.
+    pub(super) async fn await_newer(&self, routing: RoutingEpoch, admitted: FenceEpoch) {
+        let broker = &self.ctx.broker;
+        while self.registry.admitted() == admitted {
+            let routed = access::await_routing_epoch(broker, routing.next());
+            if timeout(broker.runtime(), interval::RETRY, routed).await == Some(true) {
+                return;
+            }
+        }
     }
 
     /// See [`Routes::is_exposed`].
@@ -146,39 +188,43 @@ impl Publisher {
         writers: &'a mut Writers,
         partition: TopicIdPartition,
     ) -> &'a mut FairWriter {
-        let epoch = writers.routes.epoch;
+        let (epoch, admitted) = (writers.routes.epoch, writers.admitted);
         writers.by_partition.entry(partition).or_insert_with(|| {
             let publisher = Rc::downgrade(self);
             let reroute: Reroute = Box::new(move |batch| {
                 let publisher = publisher.upgrade();
-                Box::pin(
-                    async move { publisher.ok_or(DeliveryFailed)?.reroute(batch, epoch).await },
-                )
+                Box::pin(async move {
+                    let publisher = publisher.ok_or(DeliveryFailed)?;
+                    publisher.reroute(batch, epoch, admitted).await
+                })
             });
-            let inner = PartitionWriter::with_reroute(
+            let inner = PartitionWriter::with_fencing(
                 &self.router,
                 partition,
                 Flags(Flags::ORIGIN_MQTT),
-                Some(reroute),
+                Some(Fencing { admitted, reroute }),
             );
             FairWriter::new(inner, self.ctx.broker.limit_monitor())
         })
     }
 
-    /// Stores the records of `batch`, whose routing epoch is `fenced`, by the current routes.
+    /// Stores the records of `batch`, which was fenced for one of its epochs, with the current ones.
+    /// Drops those of replaced connections, which acknowledge nothing any more.
     async fn reroute(
         self: Rc<Self>,
         batch: &StagedBatch,
-        fenced: RoutingEpoch,
+        routing: RoutingEpoch,
+        admitted: FenceEpoch,
     ) -> Result<(), DeliveryFailed> {
-        let broker = &self.ctx.broker;
+        let runtime = self.ctx.broker.runtime();
         timeout(
-            broker.runtime(),
+            runtime,
             METADATA_TIMEOUT,
-            await_epoch_after(broker, fenced),
+            self.await_newer(routing, admitted),
         )
         .await
         .ok_or(DeliveryFailed)?;
+        self.update_admitted();
         let names: Option<Vec<&str>> = batch
             .frames()
             .map(|it| str::from_utf8(it.key?).ok())
@@ -192,6 +238,12 @@ impl Publisher {
                 routing_epoch,
                 ..frame.mqtt().expect("it is a publish")
             };
+            let text = |bytes| str::from_utf8(bytes).expect("a session key is text");
+            let user = fields.user.map_or(Identity::ANONYMOUS, text);
+            if (self.replaced(fields.client_id.map_or("", text), user)).is_some() {
+                runtime.mark("mqtt.replaced-publish-dropped");
+                continue;
+            }
             let record = NewRecord {
                 timestamp: frame.timestamp,
                 key: frame.key,
@@ -220,20 +272,20 @@ impl Publisher {
             self.ctx.metadata_watch.version(),
         ));
         if std::mem::replace(&mut state.versions, versions) != versions {
-            state.refresh(broker);
+            state.refresh(broker, self.admitted.get());
         }
         state
     }
 }
 
 impl State {
-    fn refresh(&mut self, broker: &Broker) {
+    fn refresh(&mut self, broker: &Broker, admitted: FenceEpoch) {
         let (routes, catalog) = (Routes::new(broker), broker.catalog());
-        if routes.epoch != self.current.routes.epoch {
+        if (routes.epoch, admitted) != (self.current.routes.epoch, self.current.admitted) {
             self.retired.push(std::mem::take(&mut self.current));
             self.drop_idle_retired();
         }
-        self.current.routes = routes;
+        (self.current.routes, self.current.admitted) = (routes, admitted);
         self.current
             .by_partition
             .retain(|key, _| catalog.with_id(key.topic).is_some());
@@ -248,7 +300,7 @@ impl State {
             .inspect_err(|_| self.versions = None)
     }
 
-    /// An uncommitted batch of an earlier routing epoch that may have a record of the topic `name`.
+    /// An uncommitted batch of an earlier epoch that may have a record of the topic `name`.
     fn retired_batch(&mut self, name: &str) -> Option<Receipt> {
         self.drop_idle_retired();
         self.retired.iter_mut().find_map(|it| {

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use highwater_broker::access::Router;
+use highwater_runtime::Lock;
 use highwater_runtime::task::timeout;
 use highwater_types::SessionKey;
 
-use super::registry::ClientRegistry;
-use super::takeover::{self, MissedClaims};
-use super::{SessionHandle, SessionStore};
+use super::missed_claims::MissedClaims;
+use super::{SessionHandle, SessionStore, takeover};
+use crate::context::registry::ClientRegistry;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -17,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct SessionDeletion<'a> {
     pub(crate) store: &'a SessionStore,
     pub(crate) registry: &'a ClientRegistry,
-    pub(crate) missed_claims: &'a MissedClaims,
+    pub(crate) missed_claims: &'a Lock<MissedClaims>,
     pub(crate) router: &'a Router,
 }
 

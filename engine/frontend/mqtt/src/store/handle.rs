@@ -138,6 +138,26 @@ impl SessionHandle {
         Err(AcquireError::Abandoned)
     }
 
+    /// Sends [`SessionRequest::Adopt`] for the acquired session until it has a response. Returns as
+    /// [`SessionHandle::acquire`]. The caller limits the time.
+    pub(crate) async fn adopt(
+        &mut self,
+        router: &Router,
+    ) -> Result<Option<(Bytes, Bytes)>, AcquireError> {
+        let (connection, mut backoff) = (self.connection, Backoff::FAILOVER);
+        loop {
+            let request = SessionRequest::Adopt { connection };
+            match send(router, (self.partition, &self.key), request).await {
+                SessionResponse::Acquired { epoch, resumed } => {
+                    self.epoch = epoch;
+                    return Ok(resumed);
+                }
+                SessionResponse::Fenced => return Err(AcquireError::Abandoned),
+                _ => backoff.wait(router.broker().runtime()).await,
+            }
+        }
+    }
+
     /// Asks once for the presence records of an open connection. After `false`, retry with a backoff.
     pub(crate) async fn start_presence(&self, router: &Router, address: String) -> bool {
         let connection = self.connection;

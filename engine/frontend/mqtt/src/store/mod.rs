@@ -12,9 +12,11 @@ pub(crate) mod format;
 pub(crate) mod fuzz;
 mod handle;
 pub(crate) mod internal_topics;
+pub(crate) mod missed_claims;
 pub(crate) mod presence;
-pub(crate) mod registry;
+pub(crate) mod readmission;
 mod rounds;
+mod serving;
 mod superseded;
 pub(crate) mod takeover;
 mod will_recovery;
@@ -43,6 +45,7 @@ use highwater_types::{
 use crate::peer::{ListReaders, ListStoredSessions, SessionOperation};
 use crate::session::idle_producers::IdleProducers;
 use rounds::{Outcome, RoundPublisher};
+use serving::ServingReports;
 use wills::WillPublisher;
 
 pub(crate) use handle::{
@@ -66,10 +69,6 @@ const FENCED_GRACE: Duration = Duration::from_secs(10);
 /// that of the previous coordinator.
 const RESTARTED_GRACE: Duration = Duration::from_secs(1);
 
-/// How much longer than `broker.session.timeout.ms` it may take a coordinator to notice a failed
-/// broker, which may have been the controller and the previous coordinator.
-const FAILOVER_MAX: Duration = Duration::from_secs(10);
-
 /// A page of sessions ends after this many, or after this many bytes.
 const PAGE_SESSIONS: usize = 4_096;
 const PAGE_BYTES: usize = 1 << 20;
@@ -79,6 +78,7 @@ pub(crate) struct SessionStore {
     broker: Arc<Broker>,
     pub(crate) coordinators: Coordinators<Sessions>,
     pub(crate) will_recovery: WillRecovery,
+    pub(crate) serving: ServingReports,
     pub(crate) idle_producers: Lock<IdleProducers>,
     connections: AtomicU64,
 }
@@ -174,6 +174,7 @@ impl SessionStore {
         Self {
             coordinators: Coordinators::new(Arc::clone(broker), service),
             will_recovery: WillRecovery::new(broker),
+            serving: ServingReports::default(),
             broker: Arc::clone(broker),
             idle_producers: Lock::default(),
             connections: AtomicU64::new(0),
@@ -256,6 +257,12 @@ impl SessionStore {
             Ok(None) => return Err(PeerRejection::unavailable(CoordinatorError::Unavailable)),
             Err(error) => return Err(PeerRejection::unavailable(error)),
         };
+        let retained = match &request {
+            SessionRequest::Acquire(acquire) if acquire.will.is_some() => Some(acquire.connection),
+            SessionRequest::Save(save) if save.end.is_some() => Some(save.connection),
+            _ => None,
+        };
+        let retained = retained.map(|id| self.serving.ends(&self.broker, id.node, id.incarnation));
         // This runs under the lock of the shard, which also covers the change of the shares.
         let event = |token| {
             let usage = &self.coordinators.service().usage;
@@ -266,6 +273,7 @@ impl SessionStore {
                 key,
                 request,
                 room,
+                retained: retained.unwrap_or_default(),
             }
         };
         // The sender has charged the quota, because only it can pause the client.
@@ -329,18 +337,6 @@ impl SessionStore {
         }
     }
 
-    /// With `mqtt.will.skip.superseded`: a wall-clock time before the last heartbeat of a broker that
-    /// has not been live `since` this monotonic time.
-    fn superseding_from_ms(&self, since: Duration) -> Option<i64> {
-        let (runtime, settings) = (self.broker.runtime(), self.broker.settings());
-        let timeout = Duration::from_millis(settings.session_timeout_ms);
-        let age_ms = (runtime.mono() - since + timeout + FAILOVER_MAX).as_millis() as i64;
-        settings
-            .mqtt
-            .skips_superseded_wills
-            .then(|| runtime.wall_ms() - age_ms)
-    }
-
     /// Ends the connections of the brokers that are lost, which starts their wills. `suspects`
     /// holds since when each broker has not been live, between calls.
     pub(crate) async fn end_lost_connections(
@@ -375,9 +371,9 @@ impl SessionStore {
                     "{}: broker {node} has restarted or is fenced, so the MQTT clients that were connected to it count as disconnected",
                     shard.partition().name()
                 );
-                let live_ms = self.superseding_from_ms(since);
+                let retained = self.serving.ends(&self.broker, node, incarnation);
                 while owners().contains(&owner) && self.grace(node, incarnation).is_some() {
-                    shard.event(Event::BrokerLost(node, incarnation, live_ms));
+                    shard.event(Event::BrokerLost(node, incarnation, retained));
                     yield_now().await;
                 }
             }

@@ -1,4 +1,4 @@
-//! Finds the retained wills that `mqtt.will.skip.superseded` drops.
+//! Finds the retained wills that are late, and would replace another client's newer message.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use highwater_broker::access::Router;
 use highwater_record::FrameView;
 use highwater_runtime::interval;
 use highwater_runtime::task::{LocalBoxFuture, join_all, timeout};
-use highwater_types::{Position, SessionKey, TopicIdPartition, plant};
+use highwater_types::{Offset, Position, SessionKey, TopicIdPartition, plant};
 
 use crate::mapping::topics;
 use crate::peer::RetainedQuery;
@@ -18,12 +18,12 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lookups that are in flight at once.
 const LOOKUPS_MAX: usize = 64;
 
-/// A retained will of a lost broker's client.
+/// A retained will that a failure or a drain has delayed.
 pub(super) struct Candidate<'a> {
     pub(super) key: &'a SessionKey,
     pub(super) name: &'a str,
-    /// A retained message from this wall-clock time on supersedes the will.
-    pub(super) since_ms: i64,
+    /// A message from this offset of `__mqtt_retained` on supersedes the will.
+    pub(super) from: Offset,
 }
 
 /// Returns the session keys of the superseded `candidates`, whose names all map to `source`. A will
@@ -45,12 +45,18 @@ pub(super) async fn find(
             found.extend(join_all(lookups.collect()).await.into_iter().flatten());
         }
     };
-    timeout(runtime, LOOKUP_TIMEOUT, search).await;
+    if timeout(runtime, LOOKUP_TIMEOUT, search).await.is_none() {
+        runtime.mark("mqtt.will-lookup-failed");
+    }
     found
 }
 
 /// Waits until the retained messages reflect all that is committed in `source`.
-async fn await_copy(router: &Router, source: TopicIdPartition, name: &str) -> Option<()> {
+pub(super) async fn await_copy(
+    router: &Router,
+    source: TopicIdPartition,
+    name: &str,
+) -> Option<()> {
     let query = RetainedQuery {
         filter: name.to_owned(),
         after: name.to_owned(),
@@ -71,13 +77,19 @@ async fn look_up(router: &Router, will: &Candidate<'_>) -> Option<SessionKey> {
         awaited: Vec::new(),
     };
     let retained = topics::retained_partition(router.broker())?;
-    let page = router
-        .call_leader(retained, query, LOOKUP_TIMEOUT)
-        .await
-        .ok()?;
+    let page = loop {
+        match router
+            .call_leader(retained, query.clone(), LOOKUP_TIMEOUT)
+            .await
+        {
+            Ok(page) => break page,
+            Err(_) => router.broker().runtime().sleep(interval::RETRY).await,
+        }
+    };
     let message = FrameView::decode(&page.frames, Position(0)).ok()??;
-    // The time of the failure is an estimate, so the client's own last messages can be later.
+    // The offset precedes the failure, so the client's own last messages can be above it.
     let is_own = message.mqtt()?.client_id == Some(will.key.client_id().as_bytes());
     plant!("will-superseded-by-own-message" => let is_own = false);
-    (!is_own && message.timestamp >= will.since_ms).then(|| will.key.clone())
+    plant!("late-will-published" => return None);
+    (!is_own && message.offset >= will.from).then(|| will.key.clone())
 }

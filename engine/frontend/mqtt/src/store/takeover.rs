@@ -1,83 +1,48 @@
 //! Takes over a client id from the connections on other brokers. Source: MQTT 5, 3.1.4.
 //!
 //! A connection registers locally, then sends its claim to every other broker, and gets its CONNACK
-//! when they have responded. A broker that does not respond gets the claim when it is back.
+//! when each of them has responded or is fenced. A fenced broker asks for the claims that it has missed
+//! before it stores another publish: see [`super::readmission`].
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 
+use highwater_broker::Broker;
 use highwater_broker::access::{RESPONSE_TIMEOUT, Router};
-use highwater_protocol_peer::Request;
+use highwater_protocol_peer::{PeerRejection, Response};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Lock, Runtime, interval};
 use highwater_types::BrokerId;
 
-use super::registry::{ClientRegistry, Registration};
-use crate::peer::{ClaimOutcome, ClientIdClaim, Takeover};
-
-/// The number of missed claims in one call.
-const CLAIMS_PER_CALL: usize = 1_000;
-
-/// For each broker that missed claims of this one, the timestamp of the oldest.
-#[derive(Default)]
-pub(crate) struct MissedClaims(Lock<BTreeMap<BrokerId, u64>>);
-
-impl MissedClaims {
-    fn record(&self, broker: BrokerId, timestamp: u64) {
-        let mut missed = self.0.lock();
-        let oldest = missed.entry(broker).or_insert(timestamp);
-        *oldest = timestamp.min(*oldest);
-    }
-
-    /// Sends the missed claims of the open connections to the brokers that are unfenced again.
-    pub(crate) async fn resend(&self, router: &Router, registry: &ClientRegistry) {
-        let brokers: Vec<BrokerId> = self.0.lock().keys().copied().collect();
-        for broker in brokers.into_iter().filter(|it| is_live(router, *it)) {
-            let oldest = self
-                .0
-                .lock()
-                .remove(&broker)
-                .expect("only this task removes entries");
-            for claims in registry.claims_since(oldest).chunks(CLAIMS_PER_CALL) {
-                let call = Takeover(claims.to_vec());
-                let Some(outcomes) = send(router, broker, call).await else {
-                    self.record(broker, oldest);
-                    break;
-                };
-                router.broker().runtime().mark("mqtt.claims-resent");
-                for (claim, outcome) in claims.iter().zip(outcomes) {
-                    // A connection that is still connecting there sends its own claim.
-                    if matches!(outcome, ClaimOutcome::Connected(_)) {
-                        registry.close_superseded(claim);
-                    }
-                }
-            }
-        }
-    }
-}
+use super::missed_claims::MissedClaims;
+use crate::context::registry::{ClientRegistry, Registration};
+use crate::peer::{ClaimOutcome, ClientIdClaim, ListMissedClaims, Takeover};
 
 /// Closes the connections with the session key of `registration` on all other brokers, and waits for
-/// their wills. Returns `false` if a concurrent CONNECT has won.
+/// their wills. Returns `false` if a concurrent CONNECT has won, or the connection was closed. The
+/// caller limits the time.
 pub(crate) async fn claim(
     router: &Router,
-    missed: &MissedClaims,
+    missed: &Lock<MissedClaims>,
     registration: &Registration,
 ) -> bool {
     let mut later = None;
     while let Some(claim) = registration.claim(later.take()) {
-        let call = || Takeover(vec![claim.clone()]);
         let others = other_brokers(router).into_iter();
-        let calls: Vec<_> = others.map(|id| (id, send(router, id, call()))).collect();
-        for (broker, outcomes) in calls {
-            match outcomes.await.as_deref() {
-                // That connection is older than this one, and only has a later timestamp.
-                Some([ClaimOutcome::Connected(timestamp)]) => later = later.max(Some(*timestamp)),
-                Some([ClaimOutcome::Connecting]) => return false,
-                Some([ClaimOutcome::Granted]) => {}
-                _ => {
-                    router.broker().runtime().mark("mqtt.claim-missed");
-                    missed.record(broker, claim.timestamp);
+        let calls: Vec<_> = others.map(|id| (id, send(router, id, &claim))).collect();
+        for (broker, call) in calls {
+            let mut outcome = call.await;
+            while outcome.is_none() && !skip_if_fenced(router.broker(), missed, broker, &claim) {
+                router.broker().runtime().sleep(interval::RETRY).await;
+                if !registration.is_held() {
+                    return false;
                 }
+                outcome = send(router, broker, &claim).await;
+            }
+            match outcome {
+                // That connection is older than this one, and only has a later timestamp.
+                Some(ClaimOutcome::Connected(timestamp)) => later = later.max(Some(timestamp)),
+                Some(ClaimOutcome::Connecting) => return false,
+                Some(ClaimOutcome::Granted) | None => {}
             }
         }
         if later.is_none() {
@@ -85,6 +50,42 @@ pub(crate) async fn claim(
         }
     }
     false
+}
+
+/// Records that the broker `other` misses `claim`, if it is fenced and this broker is not. Returns
+/// whether the claim may go on without it.
+fn skip_if_fenced(
+    broker: &Broker,
+    missed: &Lock<MissedClaims>,
+    other: BrokerId,
+    claim: &ClientIdClaim,
+) -> bool {
+    // Under this lock, so that no claim is added after `handle_list` has seen the fencing end.
+    let mut missed = missed.lock();
+    let state = broker.metadata().state();
+    let is_live = |id| state.broker(id).is_some_and(|known| !known.fenced);
+    let is_skipped = !is_live(other) && is_live(claim.node);
+    if is_skipped {
+        broker.runtime().mark("mqtt.claim-missed");
+        missed.record(other, state.fence_epoch(other), &claim.key);
+    }
+    is_skipped
+}
+
+/// Handles [`ListMissedClaims`] of the broker `from`.
+pub(crate) fn handle_list(
+    broker: &Broker,
+    missed: &Lock<MissedClaims>,
+    from: BrokerId,
+    request: &ListMissedClaims,
+) -> Response<ListMissedClaims> {
+    let missed = missed.lock();
+    let state = broker.metadata().state();
+    let is_unfenced = state.broker(from).is_some_and(|known| !known.fenced);
+    if !is_unfenced || state.fence_epoch(from) < request.fenced {
+        return Err(PeerRejection::unavailable("the sender is still fenced"));
+    }
+    Ok(missed.since(from, request.admitted))
 }
 
 /// Handles [`Takeover`].
@@ -127,19 +128,22 @@ fn is_live(router: &Router, broker: BrokerId) -> bool {
     state.broker(broker).is_some_and(|it| !it.fenced)
 }
 
-/// Sends `call` to `broker` at once. The future returns `None` if the broker is fenced or does
+/// Sends `claim` to `broker` at once. The future returns `None` if the broker is fenced or does
 /// not respond.
-fn send<'a, R: Request>(
+fn send<'a>(
     router: &'a Router,
     broker: BrokerId,
-    call: R,
-) -> impl Future<Output = Option<R::Response>> + use<'a, R> {
-    let response = is_live(router, broker).then(|| router.call(broker, call, RESPONSE_TIMEOUT));
+    claim: &ClientIdClaim,
+) -> impl Future<Output = Option<ClaimOutcome>> + use<'a> {
+    let call = || router.call(broker, Takeover(vec![claim.clone()]), RESPONSE_TIMEOUT);
+    let response = is_live(router, broker).then(call);
     async move {
         let (mut response, runtime) = (pin!(response?), router.broker().runtime());
         while is_live(router, broker) {
             match timeout(runtime, interval::POLL, &mut response).await {
-                Some(Ok(Ok(response))) => return Some(response),
+                Some(Ok(Ok(outcomes))) => return outcomes.first().copied(),
+                // That broker does not serve MQTT.
+                Some(Ok(Err(PeerRejection::Unsupported))) => return Some(ClaimOutcome::Granted),
                 Some(_) => break,
                 None => {}
             }

@@ -178,7 +178,7 @@ async fn drop_superseded(
     groups: &mut Groups<'_>,
 ) -> usize {
     let lost = wills.iter().filter(|(_, will)| will.can_be_superseded);
-    let since_ms: BTreeMap<_, _> = lost.map(|(id, will)| (id, will.connected_ms)).collect();
+    let ends: BTreeMap<_, _> = lost.map(|(id, will)| (id, will.retained_end)).collect();
     let (router, mut dropped) = (Router::shared(Arc::clone(broker)), Vec::new());
     for (target, wills) in groups.iter_mut() {
         let Some(target) = target.filter(|it| !busy.contains(it)) else {
@@ -188,7 +188,7 @@ async fn drop_superseded(
             Some(Candidate {
                 key,
                 name: &will.topic,
-                since_ms: *since_ms.get(key).filter(|_| will.retain)?,
+                from: *ends.get(key).filter(|_| will.retain)?,
             })
         });
         let candidates: Vec<_> = candidates.collect();

@@ -1,13 +1,21 @@
-//! What a writer does once the leader has fenced the routing epoch of its records.
+//! What a writer does once the leader has fenced the routing epoch or the fence epoch of its records.
 
 use std::pin::Pin;
 
 use highwater_record::StagedBatch;
-use highwater_types::plant;
+use highwater_types::{FenceEpoch, plant};
 
 use super::{DeliveryFailed, WriterTask, after};
 
-/// Stores the records of a batch by a newer routing. Completes when all of them are committed.
+/// How the records of client connections are fenced.
+pub struct Fencing {
+    /// This broker's fence epoch when it last knew that the connections were not replaced.
+    pub admitted: FenceEpoch,
+    /// Gets the batches that are not stored, once the leader has fenced their epochs.
+    pub reroute: Reroute,
+}
+
+/// Stores the records of a batch with newer epochs. Completes when all of them are committed.
 pub type Reroute = Box<
     dyn for<'a> Fn(
         &'a StagedBatch,
@@ -38,7 +46,7 @@ impl WriterTask {
             };
             match result {
                 Ok(()) => self.complete_oldest(),
-                Err(DeliveryFailed) => self.fail_all("their routing has changed, and a partition that the change affects is unavailable"),
+                Err(DeliveryFailed) => self.fail_all("their routing has changed or this broker was fenced, and a partition or the controller is unavailable"),
             }
         }
     }

@@ -50,7 +50,7 @@ impl Hub {
     ) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let (broker, runtime) = (Arc::clone(&self.ctx.broker), self.runtime().clone());
-            self.ctx.add_listener();
+            self.ctx.add_listener(&listener.0);
             let serve = move |reader, writer, client, entry| {
                 serve(Rc::clone(&self), reader, writer, client, entry)
             };

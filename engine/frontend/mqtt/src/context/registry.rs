@@ -4,12 +4,13 @@
 //! claim that its broker has seen, and otherwise follows the wall clock.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::Lock;
 use highwater_runtime::task::{Notify, oneshot};
-use highwater_types::{BrokerId, SessionKey};
+use highwater_types::{BrokerId, FenceEpoch, SessionKey};
 
 use crate::peer::{ClaimOutcome, ClientIdClaim};
 
@@ -22,6 +23,8 @@ pub(crate) struct ClientRegistry {
     state: Arc<Lock<State>>,
     /// Notified when the last connection has ended.
     emptied: Arc<Notify>,
+    /// See [`ClientRegistry::admitted`].
+    admitted: Arc<AtomicU64>,
 }
 
 #[derive(Default)]
@@ -34,6 +37,9 @@ struct Entry {
     timestamp: u64,
     /// From when all brokers have granted the claim until the connection has handled its last input.
     is_connected: bool,
+    /// Set if this connection, or one that it waits for, may have been replaced while the broker was
+    /// fenced. It is the reason with which that connection is closed.
+    replaced: Option<ReasonCode>,
     /// Closes the connection. `None` or cancelled once it is closing.
     stop: Option<oneshot::Sender<ReasonCode>>,
     end_waiters: Weak<EndWaiters>,
@@ -89,6 +95,7 @@ impl ClientRegistry {
             node,
             state: Arc::default(),
             emptied: Arc::default(),
+            admitted: Arc::default(),
         }
     }
 
@@ -114,6 +121,7 @@ impl ClientRegistry {
         let entry = Entry {
             timestamp: state.tick(u64::try_from(now_ms).unwrap_or(0).saturating_mul(1_000)),
             is_connected: false,
+            replaced: state.clients.get(&key).and_then(|old| old.replaced),
             stop: Some(sender),
             end_waiters: Arc::downgrade(&end_waiters),
         };
@@ -153,21 +161,34 @@ impl ClientRegistry {
         entry.is_some_and(|it| it.is_connected && it.is_closing())
     }
 
-    /// The claims of the open connections from `timestamp` on.
-    pub(crate) fn claims_since(&self, timestamp: u64) -> Vec<ClientIdClaim> {
-        let state = self.state.lock();
-        let clients = state.clients.iter();
-        let open = clients.filter(|(_, it)| it.timestamp >= timestamp && !it.is_closing());
-        open.map(|(key, entry)| self.claim(key, entry)).collect()
+    /// This broker's last fencing that [`ClientRegistry::readmit`] has handled. Call
+    /// [`ClientRegistry::replaced`] afterwards.
+    #[inline]
+    pub(crate) fn admitted(&self) -> FenceEpoch {
+        FenceEpoch(self.admitted.load(Ordering::Acquire))
     }
 
-    /// Closes the connection of `claim`, one of this broker's, which lost to another.
-    pub(crate) fn close_superseded(&self, claim: &ClientIdClaim) {
-        if let Some(entry) = self.state.lock().clients.get_mut(claim.key.as_str())
-            && entry.timestamp == claim.timestamp
-        {
-            entry.close(ReasonCode::SESSION_TAKEN_OVER);
+    /// Closes with `reason` the connections for which `is_replaced` holds, and lets the others publish
+    /// after the fencing `epoch`. Returns the number of the former.
+    pub(crate) fn readmit(
+        &self,
+        epoch: FenceEpoch,
+        reason: ReasonCode,
+        is_replaced: impl Fn(&SessionKey) -> bool,
+    ) -> usize {
+        let (mut state, mut count) = (self.state.lock(), 0);
+        for (_, entry) in state.clients.iter_mut().filter(|(key, _)| is_replaced(key)) {
+            entry.replaced = Some(reason);
+            entry.close(reason);
+            count += 1;
         }
+        self.admitted.store(epoch.0, Ordering::Release);
+        count
+    }
+
+    /// The reason to close the connection of `key` at once and drop its publishes, if there is one.
+    pub(crate) fn replaced(&self, key: &SessionKey) -> Option<ReasonCode> {
+        self.state.lock().clients.get(key)?.replaced
     }
 
     /// Closes up to `count` connections of clients, and returns whether more are open. Bridges
@@ -229,7 +250,8 @@ impl Registration {
         let mut state = self.registry.state.lock();
         let entry = state.clients.get_mut(&self.key);
         let entry = entry.filter(|entry| self.owns(entry) && !entry.is_closing());
-        entry.map(|entry| entry.is_connected = true).is_some()
+        let connect = |entry: &mut Entry| (entry.is_connected, entry.replaced) = (true, None);
+        entry.map(connect).is_some()
     }
 
     /// Records that the connection handles no more input.
@@ -280,6 +302,23 @@ mod tests {
         drop(old);
         assert!(ended.try_recv().is_err());
         assert!(new.set_connected());
+    }
+
+    #[test]
+    fn a_replaced_connection_stays_marked_until_its_successor_is_connected() {
+        let [registry, _] = registries();
+        let (old, _) = register(&registry, 1);
+        let (other, _) = registry.register(SessionKey::new("d".into(), "u"), 1);
+        let reason = ReasonCode::SESSION_TAKEN_OVER;
+        assert_eq!(
+            registry.readmit(FenceEpoch(4), reason, |key| *key == old.key),
+            1
+        );
+        assert!(!old.is_held() && other.is_held());
+        let (new, _) = register(&registry, 2);
+        assert_eq!(registry.replaced(&old.key), Some(reason));
+        assert!(new.set_connected());
+        assert_eq!(registry.replaced(&new.key), None);
     }
 
     #[test]
