@@ -320,7 +320,7 @@ pub const IN_CLUSTERS: &[&str] = &[
     "leader.elected-from-elr",
     "mqtt.broker-lost",
     "mqtt.catch-up",
-    "mqtt.claims-resent",
+    "mqtt.claim-missed",
     "mqtt.resent",
     "mqtt.retained-resumed",
     "mqtt.session-fenced",

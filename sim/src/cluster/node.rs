@@ -76,6 +76,7 @@ struct Inner {
     final_metadata: Lock<Option<(u64, Arc<MetadataState>)>>,
     stop: Lock<Stop>,
     last_stop: Lock<Option<(u64, Duration)>>,
+    crashes: Lock<std::collections::BTreeMap<u64, Duration>>,
     /// See [`Node::has_stopped_cleanly`].
     clean_shutdowns: Lock<BTreeSet<u64>>,
     machine: Lock<Option<Machine>>,
@@ -162,6 +163,7 @@ impl Node {
             fatal_files: Lock::default(),
             losses: Lock::default(),
             last_stop: Lock::default(),
+            crashes: Lock::default(),
             clean_shutdowns: Lock::default(),
             disk_number: Lock::default(),
             status: Lock::new(Status::Down),
@@ -457,6 +459,16 @@ impl Node {
         *self.inner.last_stop.lock()
     }
 
+    /// When `incarnation` was killed or lost power, if it was.
+    pub fn crashed_at(&self, incarnation: u64) -> Option<Duration> {
+        self.inner.crashes.lock().get(&incarnation).copied()
+    }
+
+    fn note_crash(&self) {
+        let mut crashes = self.inner.crashes.lock();
+        crashes.entry(self.incarnation()).or_insert(exec::now());
+    }
+
     /// Records that the process has completed a clean shutdown.
     pub(super) fn note_clean_shutdown(&self) {
         if let Some((incarnation, _)) = self.last_stop().filter(|_| self.is_running()) {
@@ -523,6 +535,7 @@ impl Node {
 
     /// Kills the process; its machine keeps running.
     pub fn kill(&self) {
+        self.note_crash();
         self.machine(Machine::kill);
         self.disk().kill();
         self.nets().for_each(SimNet::kill);
@@ -531,6 +544,7 @@ impl Node {
 
     /// Powers off the machine. `tear` determines which unsynced data survives.
     pub fn power_loss(&self, tear: Tear) {
+        self.note_crash();
         self.machine(Machine::kill);
         self.disk().power_loss_with(tear);
         self.nets().for_each(SimNet::power_off);

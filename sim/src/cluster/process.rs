@@ -175,6 +175,10 @@ pub fn settings(plan: &Plan, node: u8) -> BTreeMap<&'static str, String> {
         ("transaction.state.log.replication.factor", replicas.clone()),
         ("transaction.state.log.min.isr", min_isr),
         ("mqtt.mapping.rules", setup.mapping_rules.join(", ")),
+        (
+            "mqtt.reject.unmappable.records",
+            (!setup.has_unmappable_records).to_string(),
+        ),
         ("group.initial.rebalance.delay.ms", "0".to_owned()),
         ("group.min.session.timeout.ms", "100".to_owned()),
         ("group.consumer.min.heartbeat.interval.ms", "10".to_owned()),

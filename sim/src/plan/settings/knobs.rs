@@ -50,6 +50,7 @@ pub const KNOBS: &[(&str, &[u64])] = &[
     ("knob.mqtt.coordinator.page.bytes", &[1]),
     ("knob.mqtt.coordinator.tick.keys", &[1, 3]),
     ("knob.mqtt.idle.save.offsets", &[1, 20]),
+    ("knob.mqtt.missed.claims", &[1]),
     ("knob.mqtt.presence.round.events", &[1, 2]),
     ("knob.mqtt.qos2.round.bytes", &[1, 500]),
     ("knob.mqtt.queued.responses", &[2, 8]),

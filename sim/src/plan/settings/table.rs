@@ -78,7 +78,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     // With "false", the MQTT workload turns presence on and off.
     ("mqtt.presence.enable", BOOL),
-    ("mqtt.will.skip.superseded", OneOf(&["true"])),
+    ("mqtt.will.skip.superseded", OneOf(&["false"])),
     ("offsets.commit.timeout.ms", OneOf(&["2000"])),
     (
         "peer.compression",
@@ -97,7 +97,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          mqtt.retention.bytes mqtt.max.unread.bytes
          transactional.id.expiration.ms mqtt.shared.by.name.groups mqtt.bridges
          mqtt.max.keep.alive.seconds broker.drained mqtt.drain.clients.per.second
-         mqtt.drain.will.grace.seconds mqtt.queue.qos0.messages",
+         mqtt.drain.will.grace.seconds mqtt.queue.qos0.messages mqtt.reject.unmappable.records",
         Planned,
     ),
     (
@@ -157,6 +157,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     ),
     (
         "sasl.oauthbearer.clock.skew.seconds sasl.oauthbearer.expected.audience
+         sasl.oauthbearer.allow.unverified.issuer
          sasl.oauthbearer.expected.issuer sasl.oauthbearer.jwks.endpoint.refresh.ms
          sasl.oauthbearer.jwks.endpoint.url sasl.oauthbearer.sub.claim.name
          security.inter.broker.protocol ssl.client.auth ssl.key.location ssl.keystore.location

@@ -133,6 +133,7 @@ pub(crate) async fn finish(run: &Rc<Run>) -> Result<(), Failure> {
     wait(&|| check::takeover::check_settled(&run.history.borrow())).await?;
     wait(&|| check::wills::check_published(run)).await?;
     check::wills::check_restarts(run)?;
+    check::wills::check_superseded(run)?;
     if run.plan.enables("mqtt.presence.enable") {
         wait(&|| check::presence_records::check(run.history.borrow().mqtt())).await?;
     }

@@ -257,7 +257,7 @@ fn check_inbound_durability(history: &History, exemptions: &Exemptions) -> Resul
 fn check_inbound_order(history: &History) -> Result<(), Failure> {
     let (mqtt, mut last) = (history.mqtt(), BTreeMap::new());
     for attempts in &mqtt.bridge.inbound {
-        // The bridge continues after a rejected message. If the PUBACK is lost and the limit accepts
+        // The bridge continues after a dropped message. If the PUBACK is lost and the limit accepts
         // the resend, that is stored after later messages.
         let is_rejected = |index: &usize| {
             mqtt.bridge.possibly_rejected.contains(index)

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use highwater_protocol_mqtt::QoS;
 
+use super::takeover;
 use crate::exemption::Exemption;
 use crate::history::{Failure, History, MAPPED_TOPIC, MQTT_TOPIC, TopicPartition};
 use crate::run::CheckInput;
 use crate::workloads::mqtt::history::{Message, MqttHistory, Origin, Rejection};
 
 const UNIQUE: &str = "no MQTT duplicates: a message is stored once";
+const REPLACED: &str =
+    "MQTT takeover: no publish follows one of the connection that replaced its own";
 
 /// Checks every partition of `mqtt.messages`.
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
@@ -113,6 +116,7 @@ fn check_order(
     // The last stored message of each connection, and the last QoS 2 message of each session.
     let (mut last, mut last_qos2) = (BTreeMap::new(), BTreeMap::new());
     let (mut seen, mut wills) = (BTreeSet::new(), BTreeMap::new());
+    check_replaced(evidence, partition, stored)?;
     for (offset, index) in stored {
         let message = &history.messages[*index];
         let (Origin::Publish(connection) | Origin::Will(connection)) = message.origin else {
@@ -152,6 +156,43 @@ fn check_order(
         return Err(Failure::safety(property, what)
             .about(message)
             .since(message.sent));
+    }
+    Ok(())
+}
+
+/// Checks that no publish in `stored` follows one of the connection that has replaced its own.
+fn check_replaced(
+    evidence: &CheckInput<'_>,
+    partition: TopicPartition,
+    stored: &[(i64, usize)],
+) -> Result<(), Failure> {
+    let history = evidence.history.mqtt();
+    // For each client id, the last message of the connection that was opened last.
+    let mut newest = BTreeMap::<&str, (usize, &Message)>::new();
+    for (offset, index) in stored {
+        let message = &history.messages[*index];
+        // A resent message may have been stored by a later connection.
+        let (Origin::Publish(own), false) = (message.origin, message.is_resent) else {
+            continue;
+        };
+        let connection = &history.connections[own];
+        let (other, newer) = newest
+            .entry(&connection.client_id)
+            .or_insert((own, message));
+        let successor = &history.connections[*other];
+        if own >= *other {
+            (*other, *newer) = (own, message);
+        } else if takeover::is_before(connection, successor)
+            && connection.has_fence_epochs
+            && history.is_exact(message)
+            && history.is_exact(newer)
+        {
+            let what = format!("{partition} offset {offset}: {message} follows {newer}");
+            return Err(Failure::safety(REPLACED, what)
+                .about(message)
+                .about(*newer)
+                .since(message.sent));
+        }
     }
     Ok(())
 }

@@ -13,12 +13,19 @@ use super::takeover;
 use crate::exemption::Exemption;
 use crate::history::{Failure, History, RECOVERY_TIME};
 use crate::run::{CheckInput, Run};
-use crate::workloads::mqtt::history::{Connection, DRIFT_MAX, End, KEEP_ALIVE, Message, Origin};
+use crate::workloads::mqtt::history::{
+    Connection, DRIFT_MAX, End, KEEP_ALIVE, Message, MqttHistory, Origin,
+};
 use crate::workloads::operators;
 use crate::workloads::operators::OperatorsPlan;
 
 const RESTART: &str =
     "wills after a restart: a single node publishes its due wills before any new message";
+
+const SUPERSEDED: &str = "superseded will: a late will does not replace a newer retained message";
+
+/// How long a healthy coordinator may take from its decision to publish a will until the commit.
+const DECISION_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Checks when the will of connection `index` was published, if at all.
 pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
@@ -76,7 +83,7 @@ pub fn check(evidence: &CheckInput<'_>, index: usize) -> Result<(), Failure> {
 /// A liveness failure that names the will.
 pub fn check_published(run: &Run) -> Result<(), Failure> {
     let history = &*run.history.borrow();
-    let skips_superseded = run.plan.enables("mqtt.will.skip.superseded");
+    let skips_after_failure = skips_superseded(run);
     for (index, connection) in history.mqtt().connections.iter().enumerate() {
         let will = connection.will.map(|will| &history.mqtt().messages[will]);
         let (Some(will), Some((_, ended))) = (will, connection.end) else {
@@ -87,7 +94,7 @@ pub fn check_published(run: &Run) -> Result<(), Failure> {
             && will.committed.is_none()
             && history.mqtt().is_exact(will)
             && !may_be_cancelled(history, index)
-            && !may_be_superseded(history, connection, will, skips_superseded)
+            && !may_be_superseded(history, connection, will, skips_after_failure)
         {
             let failure = Failure::liveness(
                 "will delivery: a connection that ends without DISCONNECT has its will published",
@@ -127,6 +134,82 @@ fn may_be_superseded(
     let is_late = skips_after_failure && mqtt.closed_by(connection).is_none()
         || !mqtt.will_grace_max(connection).is_zero();
     will.retain && is_late && retained.any(supersedes)
+}
+
+fn skips_superseded(run: &Run) -> bool {
+    let value = run.plan.settings.get("mqtt.will.skip.superseded");
+    value.is_none_or(|value| value == "true")
+}
+
+/// Checks that no will replaces a retained message that another client has set after its broker crashed.
+///
+/// # Errors
+/// A violation, unless a broker has reported that it could not read the retained messages in time.
+pub fn check_superseded(run: &Run) -> Result<(), Failure> {
+    let history = &*run.history.borrow();
+    let mqtt = history.mqtt();
+    if mqtt.is_single_node
+        || mqtt.has_routing_changes
+        || !skips_superseded(run)
+        || run.marks.count("mqtt.will-lookup-failed") > 0
+    {
+        return Ok(());
+    }
+    for own in mqtt.connections.iter().filter(|own| own.accepted.is_some()) {
+        let will = own.will.map(|will| &mqtt.messages[will]);
+        let crashed = run.cluster.node(own.node).crashed_at(own.incarnation);
+        // Otherwise the connection may have ended before the crash.
+        let was_open = |at: &Duration| {
+            own.end.is_some_and(|(_, ended)| ended >= *at) && own.served + KEEP_ALIVE > *at
+        };
+        let Some((will, crashed)) = will.zip(crashed.filter(was_open)) else {
+            continue;
+        };
+        if let Some(newer) = superseding(mqtt, own, will, crashed) {
+            let what =
+                format!("{will} replaces {newer}, although its broker crashed at {crashed:.3?}");
+            return Err(Failure::safety(SUPERSEDED, what)
+                .about(will)
+                .about(newer)
+                .since(crashed));
+        }
+    }
+    Ok(())
+}
+
+/// A message from after `crashed` that was retained when the coordinator decided to publish `will`.
+fn superseding<'a>(
+    mqtt: &'a MqttHistory,
+    own: &Connection,
+    will: &Message,
+    crashed: Duration,
+) -> Option<&'a Message> {
+    let (offset, published) = will
+        .committed
+        .filter(|_| will.retain && mqtt.is_exact(will))?;
+    let log = mqtt.logs.get(&will.partition)?.messages.iter().rev();
+    let earlier = log.filter(|(at, _)| *at < offset);
+    let earlier = earlier.map(|(_, index)| &mqtt.messages[*index]);
+    let supersedes = |message: &&Message| {
+        matches!(message.origin, Origin::Publish(_))
+            && (mqtt.sender(message)).is_some_and(|sender| sender.client_id != own.client_id)
+            && message.sent > crashed
+            && !message.payload.is_empty()
+            && message.properties.expiry_s.is_none()
+            && mqtt.is_exact(message)
+    };
+    let retained = earlier.filter(|message| message.retain && message.topic == will.topic);
+    let oldest = retained.take_while(supersedes).last()?;
+    let (_, committed) = oldest.committed?;
+    // Between the decision and the append, the will is stored. A fault can delay that for any time.
+    let decided = published.checked_sub(DECISION_TIME_MAX)?;
+    let mut others = mqtt
+        .faults
+        .brokers
+        .iter()
+        .filter(|(node, _)| **node != own.node);
+    let is_prompt = others.all(|(_, faults)| faults.is_undisturbed(crashed..published));
+    (committed < decided && is_prompt).then_some(oldest)
 }
 
 /// Checks that no message of a later incarnation of a single node precedes a will without a delay.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_protocol_mqtt::{ReasonCode, Version};
 use highwater_sim_runtime::{SimRng, stream};
 use highwater_testbed::ClientError;
+use highwater_types::ClusterLevel;
 use rand_chacha::rand_core::Rng;
 
 use super::connection::ClientConnection;
@@ -144,6 +145,11 @@ impl MqttClient {
                 session: None,
                 log_ends: BTreeMap::new(),
                 may_have_missed_peer: true,
+                has_fence_epochs: (run.cluster.nodes().iter()).all(|node| {
+                    let level = node.broker().map(|broker| broker.level());
+                    level.is_none_or(|level| level >= ClusterLevel::FENCED_CONNECTIONS)
+                }) && (run.cluster.latest_metadata())
+                    .is_some_and(|state| state.level() >= ClusterLevel::FENCED_CONNECTIONS),
                 served: Duration::ZERO,
                 end: None,
                 may_be_rolled_back: false,

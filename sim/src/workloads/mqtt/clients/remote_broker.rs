@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_protocol_admin::SkipRejected;
 use highwater_protocol_mqtt::Version;
 use highwater_runtime::NetBackend;
 use highwater_runtime::task::select_biased;
@@ -17,6 +18,7 @@ use highwater_testbed::MqttConnection;
 use self::connection::RemoteConnection;
 use crate::client::admin::BROKER;
 use crate::client::configurer::Configurer;
+use crate::client::private_api;
 use crate::cluster::CLIENTS;
 use crate::cluster::process::MQTT_PORT;
 use crate::exec;
@@ -26,6 +28,9 @@ use crate::workloads::mqtt::bridge_plan::BridgePlan;
 
 const NAME: &str = "mqtt-remote";
 const ADMIN_NAME: &str = "mqtt-bridge-admin";
+const SKIPPER_NAME: &str = "mqtt-bridge-skipper";
+/// By this time after a rejection, the bridge has noticed the end of that connection.
+const CALM: Duration = Duration::from_secs(6);
 
 /// What the connections of the remote broker share.
 struct RemoteBroker {
@@ -37,6 +42,10 @@ struct RemoteBroker {
     is_subscribed: Cell<bool>,
     /// The positions in `BridgeHistory::inbound` of the messages without a PUBACK, in order.
     unacked: RefCell<VecDeque<usize>>,
+    /// When it last rejected a message of the bridge.
+    over_quota_at: Cell<Option<Duration>>,
+    /// Whether the operator skips rejected messages. The remote broker rejects none from then on.
+    wants_skip: Cell<bool>,
 }
 
 /// Starts the remote broker, and the admin client that adds and edits the bridge. The broker is busy until the
@@ -48,9 +57,12 @@ pub(super) fn start(run: &Rc<Run>, plan: BridgePlan) {
         owner: Cell::new(None),
         is_subscribed: Cell::new(false),
         unacked: RefCell::default(),
+        over_quota_at: Cell::new(None),
+        wants_skip: Cell::new(false),
     });
     run.busy.borrow_mut().insert(NAME.to_owned());
     run.spawn(ADMIN_NAME.to_owned(), add_bridge(Rc::clone(run), plan));
+    exec::spawn(skip_rejected(Rc::clone(&broker)));
     exec::spawn(broker.run());
 }
 
@@ -83,6 +95,32 @@ async fn add_bridge(run: Rc<Run>, plan: BridgePlan) {
             .await
         {
             run.log_error(ADMIN_NAME, &error);
+        }
+    }
+}
+
+/// Skips the oldest inbound message for as long as a limit may reject it, as an operator must.
+async fn skip_rejected(broker: Rc<RemoteBroker>) {
+    let run = &broker.run;
+    while run.phase.get() != Phase::Done {
+        exec::sleep(Duration::from_millis(500)).await;
+        let may_be_rejected = broker.unacked.borrow().iter().any(|position| {
+            let history = run.history.borrow();
+            let attempts = history.mqtt().bridge.inbound[*position].iter();
+            let mut attempts = attempts.map(|index| &history.mqtt().messages[*index]);
+            attempts.any(|message| connection::may_be_rejected(run, message))
+        });
+        // A skip would also drop the outbound messages that the remote broker has rejected.
+        let is_calm = (broker.over_quota_at.get()).is_none_or(|at| at + CALM < exec::now());
+        broker.wants_skip.update(|wants| wants || may_be_rejected);
+        if may_be_rejected && is_calm {
+            for node in run.cluster.nodes().iter().filter(|node| node.is_ready()) {
+                let skip = SkipRejected("cloud".to_owned());
+                if let Some(Ok(Some(what))) = private_api::call(run, node.number(), &skip).await {
+                    run.log(SKIPPER_NAME, format!("skips: {what}"));
+                    run.marks.add("workload.bridge-skipped");
+                }
+            }
         }
     }
 }

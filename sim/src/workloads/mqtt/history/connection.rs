@@ -51,6 +51,8 @@ pub struct Connection {
     pub log_ends: BTreeMap<TopicPartition, i64>,
     /// Whether a broker got no response to a takeover between CONNECT and CONNACK.
     pub may_have_missed_peer: bool,
+    /// Whether the cluster level had fence epochs when CONNECT was sent.
+    pub has_fence_epochs: bool,
     /// When the last request was sent that got a response. The broker still served the connection
     /// after that time, and had handled all earlier packets.
     pub served: Duration,

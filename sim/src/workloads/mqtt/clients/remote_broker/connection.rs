@@ -36,7 +36,7 @@ enum Ending {
     Unacknowledged,
     /// They are dropped without a PUBACK.
     Lost,
-    /// They are rejected with "quota exceeded". Before MQTT 5, as `Lost`.
+    /// They are rejected with "quota exceeded" or "not authorized". Before MQTT 5, as `Lost`.
     OverQuota,
 }
 
@@ -240,7 +240,10 @@ impl RemoteConnection {
         }
         let reason = match ending {
             None => ReasonCode::SUCCESS,
-            Some(Ending::OverQuota) if plan.is_v5 => ReasonCode::QUOTA_EXCEEDED,
+            Some(Ending::OverQuota) if plan.is_v5 && !self.broker.wants_skip.get() => {
+                self.broker.over_quota_at.set(Some(exec::now()));
+                [ReasonCode::QUOTA_EXCEEDED, ReasonCode::NOT_AUTHORIZED][self.number as usize % 2]
+            }
             Some(_) => {
                 run.marks.add("workload.bridge-unacknowledged");
                 return Ok(());
@@ -265,9 +268,8 @@ impl RemoteConnection {
         let index = *history.bridge.inbound[position]
             .last()
             .expect("it was sent");
-        // A bridge acknowledges and drops a message that its own broker rejects.
         let message = &mut history.messages[index];
-        if !may_be_rejected(run, message) {
+        if !may_be_dropped(&self.broker, message) {
             message.is_acked = true;
             history.bridge.acked.push((index, exec::now()));
         }
@@ -305,7 +307,8 @@ impl RemoteConnection {
         let history = history.mqtt_mut();
         let attempts = history.bridge.inbound.get(position);
         let previous = attempts.and_then(|attempts| attempts.last().copied());
-        let rejected = previous.filter(|index| may_be_rejected(run, &history.messages[*index]));
+        let rejected =
+            previous.filter(|index| may_be_dropped(&self.broker, &history.messages[*index]));
         history.bridge.possibly_rejected.extend(rejected);
         let topic = previous
             .map(|it| history.messages[it].topic)
@@ -350,8 +353,14 @@ impl RemoteConnection {
     }
 }
 
+/// Whether the bridge may have acknowledged the inbound `message` without storing it: it is rejected, and
+/// the operator skips it or the bridge takes it for the copy of a retained message.
+fn may_be_dropped(broker: &RemoteBroker, message: &Message) -> bool {
+    (broker.wants_skip.get() || message.retain) && may_be_rejected(&broker.run, message)
+}
+
 /// Whether a limit of the bridge's broker may have rejected the inbound `message` by now.
-fn may_be_rejected(run: &Run, message: &Message) -> bool {
+pub(super) fn may_be_rejected(run: &Run, message: &Message) -> bool {
     let mut demands = vec![("mqtt.max.topic.bytes", message.topic.len() as u64)];
     if message.retain {
         demands.extend([("mqtt.max.retained.bytes", u64::MAX), (MEMORY, 0)]);
