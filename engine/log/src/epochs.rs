@@ -9,7 +9,7 @@ use highwater_codec::{BadReason, Input};
 use highwater_types::{EpochEnd, LeaderEpoch, Offset};
 
 /// A leader epoch and the offset at which it starts. Kafka: `EpochEntry`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct EpochEntry {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
@@ -26,7 +26,7 @@ impl EpochEntry {
 /// The leader epochs of a log, oldest first.
 ///
 /// Invariant: both the epochs and their start offsets increase strictly.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LeaderEpochCache {
     entries: Vec<EpochEntry>,
 }
@@ -45,7 +45,7 @@ impl LeaderEpochCache {
 
     /// Records that `epoch` begins at `start` and drops conflicting entries (KIP-101). Returns
     /// whether the list changed.
-    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
+    pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if let Some(newest) = self.entries.last()
             && newest.epoch == epoch
             && start >= newest.start
@@ -137,7 +137,7 @@ impl LeaderEpochCache {
     /// the list changed.
     ///
     /// An entry that starts exactly at `end` is removed because no record has its epoch.
-    pub(crate) fn truncate_end(&mut self, end: Offset) -> bool {
+    pub fn truncate_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start < end);
         self.check();
@@ -146,7 +146,7 @@ impl LeaderEpochCache {
 
     /// Removes the entries that start after `end`, when recovery finds a shorter log. An entry at
     /// `end` is kept: its leader has not appended yet (KAFKA-7415).
-    pub(crate) fn clamp_end(&mut self, end: Offset) -> bool {
+    pub fn clamp_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start <= end);
         self.check();
@@ -179,11 +179,8 @@ impl LeaderEpochCache {
     ///
     /// Returns `None` if `requested` is newer than all entries or the list is empty. If `requested`
     /// is older than all entries, returns `requested` with the start offset of the oldest entry.
-    pub(crate) fn end_offset_for(
-        &self,
-        requested: LeaderEpoch,
-        log_end: Offset,
-    ) -> Option<EpochEnd> {
+    #[must_use]
+    pub fn end_offset_for(&self, requested: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         if requested > self.newest()? {
             return None;
         }

@@ -13,7 +13,7 @@ const COPIES_MIN: usize = 2;
 const LAG_FACTOR: u32 = 6;
 
 /// The replicas of one partition whose disk is slow or full, as its leader treats them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct DegradedReplicas {
     brokers: Vec<BrokerId>,
     are_needed: bool,

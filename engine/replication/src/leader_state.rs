@@ -31,7 +31,7 @@ const JOINING_SILENCE_MAX: Duration = Duration::from_millis(500);
 const JOINING_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// A partition's replicas, ISR and ELR as committed in the metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IsrState {
     /// The partition epoch, which increases with each change.
     pub epoch: u32,
@@ -48,7 +48,7 @@ pub struct IsrState {
 }
 
 /// When a replica's copy of a record counts towards the high watermark.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CommitOn {
     /// Once it is in the page cache, as in Kafka (`durability=replicated`).
     Append,
@@ -57,7 +57,7 @@ pub enum CommitOn {
 }
 
 /// The offsets of one replica's log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReplicaOffsets {
     /// The log start offset.
     pub start: Offset,
@@ -79,7 +79,7 @@ impl ReplicaOffsets {
 }
 
 /// The leader's state for one follower. Kafka: `Replica`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 struct Follower {
     /// The follower's incarnation at its last fetch: an id that changes with each restart, and
     /// serves as Kafka's broker epoch.
@@ -102,7 +102,7 @@ struct Follower {
 }
 
 /// The leader's log end offset at an earlier time.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 struct LeaderLogEnd {
     offset: Offset,
     at: Duration,
@@ -116,7 +116,7 @@ impl Follower {
 }
 
 /// The leader's state for one partition in one leader epoch.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct LeaderState {
     me: BrokerId,
     incarnation: u64,

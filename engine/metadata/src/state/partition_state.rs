@@ -16,7 +16,7 @@ use super::{MetadataRecord, Unverified};
 /// - No broker is listed twice in `replicas`, or in the ISR and ELR together (a strict check).
 /// - No replica is both added and removed (a strict check).
 /// - Every change bumps the partition epoch, and a change of the leader also the leader epoch.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct PartitionState {
     /// The leader; `None` while no replica may lead.
     pub leader: Option<BrokerId>,

@@ -19,7 +19,7 @@ use super::{
 };
 
 /// What a member that may not lead yet is waiting for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Unverified {
     /// It had a crash or a disk error, and has reported nothing since the partition lost its leader.
     AwaitsReport,
