@@ -108,3 +108,41 @@ def test_a_bridge_can_drop_what_is_rejected(launcher):
     reader = remote.subscriber("up/#")
     local.connect().publish(Message("up/large", bytes(300), 1), Message("up/later", b"2", 1))
     reader.expect([Message("up/later", b"2", 1)])
+
+
+def test_a_skip_keeps_what_the_remote_broker_accepts_by_now(launcher):
+    remote, local = highwater(launcher, ACLS), highwater(launcher)
+    command(remote, "acl allow ANONYMOUS all mqtt:#")
+    command(remote, "acl deny ANONYMOUS publish mqtt:up/x mqtt:up/y")
+    add_bridge(local, remote, "out=up/#")
+    reader, allowed = remote.subscriber("up/#"), [Message("up/y", b"%d" % number, 1) for number in range(10)]
+    local.connect().publish(Message("up/x", b"1", 1), *allowed)
+    await_blocked(local, "up/x")
+    command(remote, "acl delete ANONYMOUS publish mqtt:up/y --deny")
+    command(local, "bridge skip b --yes")
+    reader.expect(allowed)
+    await_healthy(local)
+
+
+def test_a_narrower_filter_drops_the_message_that_blocks_the_bridge(launcher):
+    remote, local = Mosquitto(launcher, ["max_packet_size 200"]), highwater(launcher)
+    add_bridge(local, remote, "out=up/#")
+    reader = remote.subscriber("up/#")
+    local.connect().publish(Message("up/large", bytes(300), 1))
+    await_blocked(local, "up/large")
+    command(local, f"bridge add --replace b mqtt://{remote.address()} out=up/a --yes")
+    local.connect().publish(Message("up/a", b"2", 1))
+    reader.expect([Message("up/a", b"2", 1)])
+    await_healthy(local)
+
+
+@pytest.mark.parametrize("version", ["5", "3.1.1"])
+def test_an_incoming_message_above_the_packet_size_waits_and_can_be_skipped(launcher, version):
+    remote, local = Mosquitto(launcher), highwater(launcher, {"mqtt.max.packet.bytes": 10_000})
+    add_bridge(local, remote, f"in=down/# version={version}")
+    reader, later = local.subscriber("down/#"), Message("down/later", b"2", 1)
+    remote.connect().publish(Message("down/large", bytes(300_000), 1), later)
+    await_blocked(local, "down/large")
+    command(local, "bridge skip b --yes")
+    reader.expect([later])
+    await_healthy(local)

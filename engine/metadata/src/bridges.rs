@@ -275,7 +275,14 @@ impl BridgeDefinition {
             ("clean.session", _) => self.clean_session = parse_sides(key, &value)?,
             ("notifications", _) => self.notifications = parse_sides(key, &value)?,
             ("notification.topic", _) => self.notification_topic = Some(value),
-            ("local.user", _) => self.local_user = Some(value),
+            ("local.user", _) => {
+                require(
+                    value.trim() == value,
+                    key,
+                    "it may not begin or end with a space",
+                )?;
+                self.local_user = Some(value);
+            }
             ("client.id", _) => self.client_id = Some(value),
             ("user", _) => self.user = Some(value),
             ("password.file", _) => self.password_file = Some(value),

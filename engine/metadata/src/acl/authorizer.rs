@@ -53,6 +53,8 @@ pub struct Identity {
     pub is_exempt: bool,
     /// How the client is connected; `None` if the broker acts for it, as with a will.
     pub interface: Option<Interface>,
+    /// Whether this is the local user of a bridge, which no certificate stands behind.
+    pub is_bridge: bool,
 }
 
 impl Identity {
@@ -72,6 +74,7 @@ impl Identity {
             host,
             is_exempt: false,
             interface: None,
+            is_bridge: false,
         }
     }
 
@@ -391,7 +394,7 @@ impl Authorizer {
     fn acls_of(&self, who: &Identity) -> impl Iterator<Item = &Index> {
         // Where the broker acts for a client, it has only the name, and the client was checked before.
         self.state.acls().of(who.principal(), || {
-            (who.certificate.is_some() || who.interface.is_none())
+            (who.certificate.is_some() || who.interface.is_none() && !who.is_bridge)
                 && who.credential.is_none()
                 && who.token_key.is_none()
                 && who.hook_login.is_none()

@@ -206,3 +206,20 @@ def a_node_that_hung_stores_nothing_of_a_replaced_connection_and_keeps_the_other
     world.cluster.await_whole()
     equal([one.value for one in world.kafka().records()], [b"0", b"1", b"2", b"during the pause", b"after it"], "values")
     world.subscriber("state").expect([state(b"2")])
+
+
+@with_processes
+def a_node_that_hung_stores_no_old_retained_value_of_a_device_that_has_a_new_client_id(world):
+    def state(value):
+        return Message("state", value, 1, True)
+
+    lead_everything(world, 2)
+    old = world.connect("old", node=1)
+    old.publish(state(b"0"))
+    world.cluster.pause(1)
+    old.send(wire.publish(state(b"1"), old.next_id()))
+    time.sleep(4)
+    world.connect("new", node=2).publish(state(b"1"), state(b"2"))
+    world.cluster.resume(1)
+    world.cluster.await_whole()
+    equal([one.value for one in world.kafka().records()], [b"0", b"1", b"2"], "values")

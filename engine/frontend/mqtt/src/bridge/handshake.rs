@@ -155,10 +155,10 @@ async fn log_in(
     let notification = Notification::new(hub, bridge);
     let client_id = remote_client_id(&ctx.broker, bridge);
     let clean_start = !bridge.has_remote_session();
+    // With a maximum packet size, the remote broker would drop larger messages silently.
     let properties = encode_properties([
         Property::SessionExpiryInterval(if clean_start { 0 } else { u32::MAX }),
         Property::ReceiveMaximum(ctx.settings.receive_maximum),
-        Property::MaximumPacketSize(ctx.settings.packet_bytes_max as u32),
     ]);
     let connect = Connect {
         clean_start,
@@ -237,6 +237,7 @@ fn read_connack(
         is_retain_available: bridge.sends_retain_flag && !has(Property::RetainAvailable(false)),
         drops_rejected: bridge.drops_rejected,
         dropped_above_bytes: bridge.packet_bytes_max,
+        has_session: bridge.has_remote_session(),
         has_will: bridge.notifications.remote,
         ..Remote::default()
     };

@@ -16,6 +16,10 @@ use crate::session::Session;
 /// connection gets that message again.
 const RECONNECT_DELAY: Duration = Duration::from_secs(5);
 
+/// The same after a rejection whose cause rarely ends without a restart. Each connect repeats the
+/// retained messages.
+const LASTING_RECONNECT_DELAY: Duration = Duration::from_secs(60);
+
 /// How long an operator waits for the bridge to skip.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,6 +30,8 @@ pub(super) struct Retries {
     resend_at: Option<Duration>,
     /// When a received message was first seen to be held.
     received_at: Option<Duration>,
+    /// Whether the bridge must reconnect for the messages after a skipped one.
+    has_skipped_received: bool,
 }
 
 /// The result of [`Retries::step`].
@@ -41,13 +47,15 @@ impl Retries {
             backoff: Backoff::OUTAGE,
             resend_at: None,
             received_at: None,
+            has_skipped_received: false,
         }
     }
 
     /// Call it regularly, before the connection's driver is polled. With `skips`, it drops the messages.
     pub(super) fn step(&mut self, ctx: &MqttContext, connection: &Connection, skips: bool) -> Step {
         let (session, now) = (&mut *connection.session(), ctx.broker.runtime().mono());
-        let has_skipped_received = skips && session.skip_held();
+        self.has_skipped_received |= skips && session.skip_held();
+        let has_skipped_received = self.has_skipped_received;
         connection.apply_effects(session);
         if session.remote().held.count() == 0 {
             *self = Self::new();
@@ -66,7 +74,8 @@ impl Retries {
             queue.references().pending.extend(retried);
         }
         Step {
-            must_reconnect: self.may_accept_received(ctx, connection, session),
+            must_reconnect: has_skipped_received && !session.remote().held.is_skipping()
+                || self.may_accept_received(ctx, connection, session),
             rejected: Some(session.remote().held.to_string()),
         }
     }
@@ -89,7 +98,8 @@ impl Retries {
                 .is_allowed();
         let delay = match received.reason {
             ReasonCode::NOT_AUTHORIZED if !received.name.starts_with('$') => Duration::ZERO,
-            _ => RECONNECT_DELAY,
+            ReasonCode::QUOTA_EXCEEDED => RECONNECT_DELAY,
+            _ => LASTING_RECONNECT_DELAY,
         };
         let held_at = *self.received_at.get_or_insert(now);
         is_allowed && now >= held_at + delay

@@ -156,13 +156,9 @@ impl BridgeRunner {
             self.definition.local_user.as_deref(),
             IpAddr::from([127, 0, 0, 1]),
         );
-        let client = (
-            hub.ctx
-                .security
-                .identity(user.unwrap_or(Identity::ANONYMOUS), host),
-            Arc::clone(&self.client_id),
-            (host, 0).into(),
-        );
+        let mut identity = (hub.ctx.security).identity(user.unwrap_or(Identity::ANONYMOUS), host);
+        identity.is_bridge = true;
+        let client = (identity, Arc::clone(&self.client_id), (host, 0).into());
         let notification = Notification::new(hub, &self.definition);
         let connect = Connect {
             clean_start: self.definition.clean_session.local,

@@ -14,15 +14,17 @@ use highwater_types::{Knob, Resource, plant};
 
 use super::input::{Input, InputError, TakenPacket};
 use super::jobs::{Job, Jobs};
+use super::oversized::{PUBLISH_HEAD_BYTES_MAX, publish_head};
 use super::throttle::ConnectionThrottle;
 use super::unreleased::UnreleasedCharge;
 use super::{Connection, login, remote_copy, subscribe};
+use crate::context::authorization::session_key;
 use crate::frontend::Hub;
 use crate::mapping::routes::MIRRORED;
 use crate::mapping::{OwnedPublish, check_properties};
 use crate::peer::AdmitRetained;
 use crate::publish::exactly_once::Round;
-use crate::publish::{Blocked, quota_len};
+use crate::publish::{Blocked, Retaining, quota_len};
 use crate::retained::admission::{DECISION_TIMEOUT, NO_ROOM, UNAVAILABLE};
 use crate::session::resync::Action;
 use crate::session::{End, Received, Rejection, Request, Route, Session, Verdict};
@@ -48,6 +50,8 @@ pub(super) struct Inbound {
     disruptions: u64,
     /// See `ClientRegistry::replaced`.
     replaced: Option<ReasonCode>,
+    /// Present while `receipts` may include a retained publish.
+    retaining: Option<Box<Retaining>>,
     /// The QoS 2 publishes that wait for the round in progress.
     next_round: Option<Box<Round>>,
     throttle: ConnectionThrottle,
@@ -74,6 +78,7 @@ impl Inbound {
             receipts: VecDeque::new(),
             disruptions: 0,
             replaced: None,
+            retaining: None,
             next_round: None,
             throttle: ConnectionThrottle::default(),
             time_throttle: ConnectionThrottle::default(),
@@ -116,7 +121,7 @@ impl Inbound {
             connection.session().committed();
         }
         if self.receipts.is_empty() {
-            self.receipts = VecDeque::new();
+            (self.receipts, self.retaining) = (VecDeque::new(), None);
         }
         if has_failure {
             Err(ReasonCode::SERVER_BUSY.into())
@@ -206,7 +211,25 @@ impl Inbound {
             let mut session = connection.session();
             let len = match input.next_packet_len(hub.ctx.settings.packet_bytes_max) {
                 Ok(Some(len)) => len,
-                Ok(None) => {
+                Err(InputError::TooLarge(len))
+                    if session.is_bridge()
+                        && let Some(head) = publish_head(input.buffered(), session.version()) =>
+                {
+                    if let Received::Publish(publish) = session.receive(&head, &mut name)? {
+                        let why = "the packet exceeds mqtt.max.packet.bytes";
+                        let verdict = Verdict::Invalid(ReasonCode::PACKET_TOO_LARGE, why);
+                        session.admit(&publish, verdict)?;
+                    }
+                    connection.apply_effects(&mut session);
+                    input.discard(len);
+                    continue;
+                }
+                Err(error @ InputError::TooLarge(_))
+                    if !session.is_bridge() || input.buffered().len() > PUBLISH_HEAD_BYTES_MAX =>
+                {
+                    return Poll::Ready(input_failed(connection, error));
+                }
+                Ok(None) | Err(InputError::TooLarge(_)) => {
                     session.liveness.awaits_input(|| hub.runtime().mono());
                     let principal = connection.subscriber.identity.owner();
                     if let Err(error) = ready!(input.poll_fill(context, hub, principal)) {
@@ -366,6 +389,10 @@ impl Inbound {
             Ok(receipt) => receipt,
             Err(blocked) => return Ok(Step::Blocked(blocked)),
         };
+        if publish.retain && self.retaining.is_none() {
+            let key = session_key(subscriber.client_id.clone(), subscriber.identity.user());
+            self.retaining = Some(hub.publisher.begin_retaining(key));
+        }
         let is_new = self
             .receipts
             .back()

@@ -27,6 +27,8 @@ pub(crate) struct Input {
     bytes: BytesMut,
     /// The consumed bytes at the start of the allocation of `bytes`.
     consumed_len: u32,
+    /// The bytes of a discarded packet that have yet to arrive.
+    discarded_len: u32,
     /// Limits how far a read goes beyond the first packet, while memory is short.
     pub(super) read_bytes_max: Option<u32>,
     /// Counts a packet that took more than one read, until it is consumed.
@@ -66,6 +68,7 @@ impl Input {
             reader,
             bytes: BytesMut::new(),
             consumed_len: 0,
+            discarded_len: 0,
             read_bytes_max: None,
             partial: None,
         }
@@ -112,6 +115,13 @@ impl Input {
         if self.bytes.is_empty() || len > 4 * READ_BYTES {
             self.reallocate();
         }
+    }
+
+    /// Drops the first packet, of `len` bytes, of which only a part need have arrived.
+    pub(super) fn discard(&mut self, len: usize) {
+        let buffered = len.min(self.bytes.len());
+        self.consume(buffered);
+        self.discarded_len = (len - buffered) as u32;
     }
 
     /// Frees the buffer, which the start of the next packet must not keep alive either.
@@ -280,6 +290,9 @@ impl Input {
             self.bytes.extend_from_slice(buffer);
             read
         };
+        if self.discarded_len > 0 {
+            self.discard(self.discarded_len as usize);
+        }
         Poll::Ready(match read {
             Ok(1..) => Ok(()),
             Ok(0) | Err(_) => Err(InputError::Closed),

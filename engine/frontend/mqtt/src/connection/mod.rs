@@ -19,6 +19,7 @@ mod jobs;
 mod login;
 mod members;
 mod outbound;
+mod oversized;
 mod pipeline;
 mod presence;
 mod refill;

@@ -186,6 +186,14 @@ impl ClientRegistry {
         count
     }
 
+    /// Closes the connection of `key` with `reason`, and drops its publishes.
+    pub(crate) fn replace(&self, key: &SessionKey, reason: ReasonCode) {
+        if let Some(entry) = self.state.lock().clients.get_mut(key) {
+            entry.replaced.get_or_insert(reason);
+            entry.close(reason);
+        }
+    }
+
     /// The reason to close the connection of `key` at once and drop its publishes, if there is one.
     pub(crate) fn replaced(&self, key: &SessionKey) -> Option<ReasonCode> {
         self.state.lock().clients.get(key)?.replaced

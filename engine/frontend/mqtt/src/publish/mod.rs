@@ -4,4 +4,4 @@ pub(crate) mod exactly_once;
 mod fair_writer;
 mod publisher;
 
-pub(crate) use publisher::{Blocked, Publisher, RecordEncoder, quota_len};
+pub(crate) use publisher::{Blocked, Publisher, RecordEncoder, Retaining, quota_len};

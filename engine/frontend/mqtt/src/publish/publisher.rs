@@ -1,7 +1,7 @@
 //! Appends the publishes of all connections of a core, through one writer per partition.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_record::{BatchBuilder, Flags, HeadersBuilder, MqttFields, NewRecord, StagedBatch};
 use highwater_runtime::task::{Semaphore, timeout};
 use highwater_runtime::{Table, interval};
-use highwater_types::{FenceEpoch, MemoryKind, RoutingEpoch, TopicIdPartition, plant};
+use highwater_types::{FenceEpoch, MemoryKind, RoutingEpoch, SessionKey, TopicIdPartition, plant};
 
 use super::fair_writer::FairWriter;
 use crate::context::MqttContext;
@@ -35,6 +35,8 @@ pub(crate) struct Publisher {
     registry: ClientRegistry,
     /// The result of the last [`Publisher::update_admitted`].
     admitted: Cell<FenceEpoch>,
+    /// See [`Publisher::begin_retaining`].
+    retaining: RefCell<BTreeSet<SessionKey>>,
     state: RefCell<State>,
     topic_creation: Semaphore,
     pub(super) round_memory: Table,
@@ -60,6 +62,15 @@ struct Writers {
 }
 
 /// Why a message was not taken. The caller waits, then publishes it again.
+/// See [`Publisher::begin_retaining`].
+pub(crate) struct Retaining(Rc<Publisher>, SessionKey);
+
+impl Drop for Retaining {
+    fn drop(&mut self) {
+        self.0.retaining.borrow_mut().remove(&self.1);
+    }
+}
+
 pub(crate) enum Blocked {
     /// Too many bytes are uncommitted, or the message must not overtake this batch; wait for it.
     Backpressure(Receipt),
@@ -80,6 +91,7 @@ impl Publisher {
             router: Rc::clone(router),
             registry: registry.clone(),
             admitted: Cell::default(),
+            retaining: RefCell::default(),
             state: RefCell::default(),
             topic_creation: Semaphore::new(1),
             core_count: ctx.broker.settings().memory.threads,
@@ -127,8 +139,20 @@ impl Publisher {
         let admitted = self.registry.admitted();
         if self.admitted.replace(admitted) != admitted {
             self.state.borrow_mut().versions = None;
+            for key in self.retaining.borrow().iter() {
+                self.ctx.broker.runtime().mark("mqtt.retained-while-fenced");
+                self.registry.replace(key, ReasonCode::SERVER_BUSY);
+            }
         }
         admitted
+    }
+
+    /// Records that a connection has an uncommitted retained publish, until the result is dropped. If this
+    /// broker is fenced meanwhile, the connection counts as replaced: its client may have set a newer
+    /// value under another client id.
+    pub(crate) fn begin_retaining(self: &Rc<Self>, key: SessionKey) -> Box<Retaining> {
+        self.retaining.borrow_mut().insert(key.clone());
+        Box::new(Retaining(Rc::clone(self), key))
     }
 
     /// See [`ClientRegistry::replaced`].

@@ -31,6 +31,8 @@ struct HeldSent {
     /// The remote topic name, which is known from the first retry on.
     name: Option<Box<str>>,
     is_retrying: bool,
+    /// Whether the next rejection drops it.
+    is_skipped: bool,
 }
 
 /// The first publish of the remote broker that is not acknowledged.
@@ -65,7 +67,12 @@ impl Held {
         }
     }
 
-    /// The number of messages that [`Session::skip_held`] would drop.
+    /// Whether skipped messages await their last attempt.
+    pub(crate) fn is_skipping(&self) -> bool {
+        self.sent.values().any(|sent| sent.is_skipped)
+    }
+
+    /// The number of held messages.
     pub(crate) fn count(&self) -> usize {
         self.sent.len() + usize::from(self.received.is_some())
     }
@@ -104,7 +111,9 @@ impl Session {
         let found = self.in_flight.find(packet_id);
         // The next connection sends the copy of a retained message again.
         let is_original = found.is_some_and(|sent| Some(sent.partition) != remote.resync.copies);
-        let is_wanted = !remote.drops_rejected || reason == ReasonCode::QUOTA_EXCEEDED;
+        let is_skipped = (remote.held.sent.get(&packet_id)).is_some_and(|sent| sent.is_skipped);
+        let is_wanted =
+            !is_skipped && (!remote.drops_rejected || reason == ReasonCode::QUOTA_EXCEEDED);
         if !is_original || !is_wanted || !self.in_flight.unsend(packet_id) {
             return false;
         }
@@ -113,6 +122,7 @@ impl Session {
             reason,
             name,
             is_retrying: false,
+            is_skipped: false,
         };
         remote.held.sent.insert(packet_id, sent);
         self.effects.push(Effect::Mark("mqtt.bridge-holds-sent"));
@@ -125,7 +135,8 @@ impl Session {
         let remote = self.remote();
         // The next connection gets the copy of a retained message again.
         let is_copy = publish.retain && remote.resync.phase == Phase::Comparing;
-        if remote.drops_rejected || is_copy || publish.qos == QoS::AtMostOnce {
+        if remote.drops_rejected || !remote.has_session || is_copy || publish.qos == QoS::AtMostOnce
+        {
             return false;
         }
         remote.held.received = Some(HeldReceived {
@@ -164,21 +175,19 @@ impl Session {
         retried.take(count).collect()
     }
 
-    /// Drops the held messages. Returns whether one was received, so that the bridge must reconnect for
-    /// the later ones.
+    /// Drops the held received message, and each sent one that is rejected once more. Returns whether one
+    /// was received, so that the bridge must reconnect for the later ones.
     pub(crate) fn skip_held(&mut self) -> bool {
-        let held = std::mem::take(&mut self.remote().held);
-        for (packet_id, sent) in held.sent {
-            // One that is being retried gets its response, and is held again if that is an error.
-            if let Some(message) = self.in_flight.find(packet_id) {
-                self.effects.push(Effect::Refused(sent.reason));
-                self.skip(&message);
-            }
+        let held = &mut self.remote().held;
+        held.has_progress = true;
+        for sent in held.sent.values_mut() {
+            sent.is_skipped = true;
         }
-        if let Some(received) = &held.received {
+        let received = held.received.take();
+        if let Some(received) = &received {
             self.effects.push(Effect::Refused(received.reason));
             self.acknowledge_publish(received.packet_id, received.qos, ReasonCode::SUCCESS);
         }
-        held.received.is_some()
+        received.is_some()
     }
 }

@@ -33,6 +33,8 @@ pub(crate) struct Remote {
     /// The options `drop.rejected` and `max.packet.bytes`.
     pub(crate) drops_rejected: bool,
     pub(crate) dropped_above_bytes: usize,
+    /// Whether the remote broker keeps unacknowledged messages for the next connection.
+    pub(crate) has_session: bool,
     pub(crate) held: Held,
 }
 
@@ -40,6 +42,16 @@ impl Session {
     /// The state of a connected bridge.
     pub(crate) fn remote(&mut self) -> &mut Remote {
         self.remote.as_mut().expect("the bridge is connected")
+    }
+
+    /// Whether this is a connected bridge.
+    pub(crate) fn is_bridge(&self) -> bool {
+        self.remote.is_some()
+    }
+
+    /// The protocol version of the connection.
+    pub(crate) fn version(&self) -> highwater_protocol_mqtt::Version {
+        self.options.version
     }
 
     /// Tells a connected bridge that `offsets` were deleted before it read them.
@@ -119,6 +131,11 @@ impl Remote {
             .iter()
             .map(BridgeTopic::target_filter)
             .collect()
+    }
+
+    /// Whether an outbound filter matches the local `name`.
+    pub(super) fn forwards(&self, name: &str) -> bool {
+        first_match(&self.outbound, name).is_some()
     }
 
     /// The local name of the remote `name`; `None` if the bridge does not take it.

@@ -111,15 +111,25 @@ impl Session {
             // A resumed bridge does not skip retained QoS 0 messages.
             self.save_later();
         }
+        // The remote broker does not have a held message, so no delivery of it has started.
+        let is_held =
+            (self.remote.as_deref()).is_some_and(|remote| remote.held.has_sent(packet_id));
+        if is_held && !self.remote().forwards(publish.topic) {
+            self.remote().held.settle(packet_id);
+            return None;
+        }
         let mut publish = self.for_peer(publish, name)?;
         if let Some((expiry_ms, now_ms)) = message.expiry_ms {
             // A delivery that has started is completed (MQTT 5, 3.3.2.3.3).
-            let is_sent_anyway = publish.dup;
+            let is_sent_anyway = publish.dup && !is_held;
             plant!("expired-message-sent" => let is_sent_anyway = true);
             let Some(seconds) =
                 remaining_seconds(expiry_ms, now_ms).or(is_sent_anyway.then_some(0))
             else {
                 self.effects.push(Effect::Expired);
+                if is_held {
+                    self.remote().held.settle(packet_id);
+                }
                 return None;
             };
             Property::MessageExpiryInterval(seconds).encode(extra);
@@ -167,7 +177,11 @@ impl Session {
             0 => self.start_delivery(message),
             resent => resent,
         };
-        self.hold_sent(packet_id, ReasonCode::PACKET_TOO_LARGE);
+        if !self.hold_sent(packet_id, ReasonCode::PACKET_TOO_LARGE) {
+            self.effects
+                .push(Effect::Refused(ReasonCode::PACKET_TOO_LARGE));
+            self.remote().held.settle(packet_id);
+        }
         self.remote().held.set_name(packet_id, publish.topic);
     }
 

@@ -397,14 +397,8 @@ fn a_bridge_replaces_prefixes_takes_only_its_filters_and_pings() {
 fn a_bridge_keeps_a_message_that_exceeds_the_remote_quota() {
     let session = &mut bridge();
     send(session, &outgoing("here/a", 1));
-    assert!(
-        receive_as(
-            session,
-            Packet::PubAck(Ack::new(1, ReasonCode::QUOTA_EXCEEDED)),
-            Verdict::Allowed
-        )
-        .is_err()
-    );
+    let rejection = Packet::PubAck(Ack::new(1, ReasonCode::QUOTA_EXCEEDED));
+    assert!(receive_as(session, rejection, Verdict::Allowed).is_ok());
     assert_eq!(session.in_flight().len(), 1);
 }
 
