@@ -62,6 +62,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("mqtt.listeners", "MQTT://0.0.0.0:1883,B://0.0.0.0:1884"),
     ("listener.security.protocol.map", "B:PLAINTEXT"),
     ("mqtt.mapping.rules", "site/# -> site, out <- exposed"),
+    ("mqtt.reject.unmappable.records", "false"),
     ("mqtt.max.packet.bytes", "100000"),
     ("mqtt.max.topic.bytes", "1024"),
     ("log.key.index.interval.bytes", "256"),

@@ -166,11 +166,17 @@ fn health_counts_each_unmappable_record_once_and_clears_after_a_minute() {
 fn mqtt_messages_rejects_a_record_that_no_subscriber_could_get() {
     const INVALID_RECORD: i16 = 87;
     on_both(async |runtime, cluster| {
-        let code = async |key| try_produce(cluster, "mqtt.messages", &[Some("bell"), key]).await;
+        let code = async |key| try_produce(cluster, "mqtt.messages", &[Some("chime"), key]).await;
         assert_eq!(code(Some("doors/a")).await, 0);
         set_rules(cluster, "doors/# -> doors, out <- exposed").await;
         runtime.sleep(PAUSE).await;
-        for key in [Some("doors/a"), Some("out/a"), Some("+"), Some(""), None] {
+        for key in [
+            Some("doors/a"),
+            Some("$delayed/5/a"),
+            Some("+"),
+            Some(""),
+            None,
+        ] {
             assert_eq!(code(key).await, INVALID_RECORD, "{key:?}");
         }
         assert_eq!(code(Some("lamps/a")).await, 0);

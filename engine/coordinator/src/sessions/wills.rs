@@ -172,7 +172,7 @@ impl Wills {
     }
 
     /// Lets a retained message from the offset `served` on supersede the will of `key`, if it has one.
-    /// Without that offset, each one since the CONNECT does.
+    /// Without that offset, each one since the CONNECT does. An earlier one never does.
     pub(super) fn allow_superseding(
         &mut self,
         key: &SessionKey,
@@ -180,7 +180,7 @@ impl Wills {
         writer: &mut SessionWriter,
     ) {
         if let Some(will) = self.stored.get_mut(key) {
-            will.retained_end = served.unwrap_or(will.retained_end);
+            will.retained_end = will.retained_end.max(served.unwrap_or_default());
             will.can_be_superseded = true;
             writer.mark_dirty(Key::Will(key.clone()));
         }

@@ -36,6 +36,10 @@ fn a_device_that_begins_to_log_in_gets_the_backlog_of_its_anonymous_session() {
         let (thief, response) = world.attempt(3, SASL_PORT, stored("bob", "lamp")).await;
         assert_eq!(response, "CONNACK 00", "bob may read nothing of it");
         thief.disconnect().await;
+        world.allow("bob", All, "a").await;
+        let (thief, response) = world.attempt(3, SASL_PORT, stored("bob", "lamp")).await;
+        assert!(response.starts_with("CONNACK 00"));
+        thief.disconnect().await;
         let mut device = world.connect(2, stored("alice", "lamp")).await;
         world.pass(2).await;
         assert_eq!(device.sorted().await, ["a", "b"]);
@@ -102,7 +106,7 @@ fn a_broker_that_joins_without_the_authorizer_enforces_the_acls_unless_it_is_tol
         runtime.block_on(async {
             let secured = |node| NodeConfig::member(node, 2, &[("authorizer.enable", "true")]);
             let _cluster = TestCluster::start_nodes(&runtime, (1..=2).map(secured)).await;
-            let config = NodeConfig::member(3, 2, own.as_slice());
+            let config = NodeConfig::member(3, 3, own.as_slice());
             let joined = TestBroker::spawn(&runtime.machine(3), config).await;
             let security = joined.expect("it starts").server().security().clone();
             let anonymous = security.identity("ANONYMOUS", [127, 0, 0, 1].into());

@@ -26,13 +26,22 @@ pub(super) async fn is_due(hub: &Hub, who: &Identity, key: &SessionKey) -> bool 
     };
     let subscriptions = decode_subscriptions(&session.subscriptions).unwrap_or_default();
     let acls = AclSnapshot::new(ctx);
-    let may_use = |who: &Identity| {
-        let mut filters = subscriptions.iter().map(|stored| &*stored.filter);
-        filters.any(|filter| acls.subscribe((who, client_id), filter).1.is_allowed())
+    let allowed_count = |who: &Identity| {
+        let filters = subscriptions.iter().map(|stored| &*stored.filter);
+        let is_allowed = |filter: &&str| acls.subscribe((who, client_id), filter).1.is_allowed();
+        filters.filter(is_allowed).count()
     };
-    let is_in_use =
-        || ctx.admits_anonymous() && may_use(&ctx.security.identity(Identity::ANONYMOUS, who.host));
-    let is_due = may_use(who) && !is_in_use();
+    let is_in_use = || {
+        let anonymous = ctx.security.identity(Identity::ANONYMOUS, who.host);
+        ctx.admits_anonymous() && allowed_count(&anonymous) > 0
+    };
+    // A filter that everyone may use must not let a user discard the backlog of another's device.
+    let needed = if who.user() == client_id {
+        1
+    } else {
+        subscriptions.len().max(1)
+    };
+    let is_due = allowed_count(who) >= needed && !is_in_use();
     if is_due {
         hub.runtime().mark("mqtt.session-adopted");
         info!(

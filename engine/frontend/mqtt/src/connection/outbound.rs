@@ -9,8 +9,10 @@ use highwater_runtime::{Charge, MqttStep, Writer};
 
 use super::throttle::ConnectionThrottle;
 use super::{Connection, denied, replay};
+use crate::context::authorization::history_start_ms;
 use crate::delivery::memory::{PinnedWrite, SHARED_PAYLOAD_BYTES_MIN};
 use crate::delivery::queue::{Delivery, QueuedSet};
+use crate::mapping::topics;
 use crate::session::{Outgoing, Reference, Session, SnapshotId};
 
 /// One write takes no more messages once it has this many bytes.
@@ -339,6 +341,14 @@ fn encode_next(
             .map(|at| (at, hub.ctx.broker.peer_clocks().time_for(entry.timestamp))),
     };
     if session.subscriptions().has_replay() {
+        // A record with a future timestamp can make a replay start among a deleted user's messages.
+        let start_ms = history_start_ms(&hub.ctx.security, &connection.subscriber.identity);
+        if start_ms.is_some_and(|start_ms| entry.timestamp < start_ms)
+            && reference.is_none()
+            && Some(partition) != topics::retained_partition(&hub.ctx.broker)
+        {
+            return session.skip(&message.reference);
+        }
         replay::put_properties(connection, session, &message, entry.timestamp, extra);
     }
     let is_sent = session.send(&message, (extra, name), &mut output.bytes);

@@ -62,6 +62,9 @@ pub(crate) fn find_rejected(ctx: &MqttContext, batch: &StagedBatch) -> Option<(u
         let why = match frame.key.map(as_topic_name) {
             None => NO_KEY,
             Some(None) => INVALID_KEY,
+            Some(Some(name)) if name.starts_with("$delayed/") => {
+                "delayed publishes are not supported"
+            }
             Some(Some(name)) if is_elsewhere(name) => OTHER_TOPIC,
             _ if Message::payload_of(&frame).is_none() && !allows_tombstones() => NULL_VALUE,
             _ => return None,
