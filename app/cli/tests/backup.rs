@@ -449,7 +449,7 @@ fn a_plain_backup_beside_encrypted_ones_is_restored_only_by_its_id() {
 #[test]
 fn a_restore_with_users_and_no_acls_needs_one_listener_with_logins() {
     let fixture = Fixture::new();
-    let old = fixture.source("");
+    let old = fixture.source("-cauthorizer.enable=false");
     with_input(
         &old,
         "user set alice --new-password-file /dev/stdin",

@@ -190,7 +190,7 @@ fn a_binary_file_and_all_properties_reach_subscribers_and_consumers() {
 
 #[test]
 fn dump_shows_the_mqtt_fields_of_published_records_only() {
-    let cluster = Cluster::start("");
+    let cluster = Cluster::start("-cmqtt.reject.unmappable.records=false");
     stdout_of(&cluster.publish(&format!("a/b 21.5 -r {ALL_PROPERTIES}")));
     let args = ["produce", "mqtt.messages", "-b", &cluster.broker.addr];
     succeeded(&args, run_with_input(&args, "plain"));

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use highwater_broker::RetentionBudget;
 use highwater_metadata::settings::{
-    BUDGET_SETTING, Configs, Layers, StaticSettings, UNREAD_SETTING, keeps_more,
+    BRIDGES_SETTING as BRIDGES, BUDGET_SETTING, Configs, Layers, StaticSettings, UNREAD_SETTING,
+    keeps_more,
 };
 use highwater_runtime::{Disk, Runtime};
 
@@ -33,9 +34,6 @@ const KEYS: &[&[&str]] = &[
     &[BRIDGES],
 ];
 
-/// The session of a bridge that is not defined expires, with its backlog.
-const BRIDGES: &str = "mqtt.bridges";
-
 /// Checks that `settings` have a value for each setting that [`store`] has recorded.
 pub(crate) fn check(disk: &Disk, settings: &StaticSettings, dir: &str) -> Result<(), NodeError> {
     let content = disk.read(FILE).unwrap_or_default();
@@ -59,7 +57,8 @@ pub(crate) fn check(disk: &Disk, settings: &StaticSettings, dir: &str) -> Result
     }
     Err(NodeError::usage(format!(
         "the broker in {dir} last ran with {}, and without that it may delete older data. Start it \
-         with its settings, or once with a value that keeps no more than the default.",
+         with its settings, or once with a value that keeps no more than the default, which may \
+         be empty.",
         missing.join(" and ")
     )))
 }
@@ -75,12 +74,6 @@ pub(crate) async fn store(runtime: &Runtime, settings: &StaticSettings) {
     let mut given = settings.deleting();
     if budget(settings) <= budget(&defaults) {
         given.remove(BUDGET_SETTING);
-    }
-    if settings
-        .value(BRIDGES)
-        .is_some_and(|text| !text.trim().is_empty())
-    {
-        given.insert(BRIDGES.to_owned(), "...".to_owned());
     }
     let content = content_for(&given);
     if disk.read(FILE).unwrap_or_default() != content {

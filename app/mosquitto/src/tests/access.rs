@@ -151,13 +151,13 @@ fn the_users_of_a_login_hook_get_no_topic_from_the_import() {
     }
     let certificates = "password_file one; listener 1; listener 2; certfile pem; keyfile pem; cafile pem; \
                         require_certificate true; use_identity_as_username true";
-    let text = described(certificates, &options());
-    assert!(
-        text.contains("allow User:* all mqtt:#") && text.contains("those of a login hook"),
-        "{text}"
-    );
-    let text = described(certificates, &with_hook);
-    assert!(text.contains("login.hook.url:\n    STOPS"), "{text}");
+    for options in [&options(), &with_hook] {
+        let text = described(certificates, options);
+        assert!(
+            text.contains("allow User:*certificates all mqtt:#") && !text.contains("User:* "),
+            "{text}"
+        );
+    }
 }
 
 #[test]

@@ -302,8 +302,8 @@ fn a_change_needs_every_end_offset_from_its_own_epoch_and_can_be_reverted() {
 
 #[test]
 fn the_number_of_boundaries_is_bounded() {
-    let state = changed("x -> a", &["x -> b", "x -> a"].repeat(50));
-    assert_eq!(state.routing().boundaries.len(), 64);
+    let state = changed("x -> a", &["x -> b", "x -> a"].repeat(520));
+    assert_eq!(state.routing().boundaries.len(), 1_024);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use highwater_types::majority_limit;
 
 use super::key::SettingsLimits;
 use super::registry::broker_key;
+use super::security_keys::STANDARD_AUTHORIZER;
 use super::statics::{Configs, StaticSettings};
 use super::value::SettingValue;
 
@@ -20,6 +21,8 @@ pub const UNREAD_SETTING: &str = "mqtt.max.unread.bytes";
 pub const AUTHORIZER_SETTING: &str = "authorizer.enable";
 /// Likewise, but without its value.
 pub const INITIAL_USERS_SETTING: &str = "sasl.initial.users";
+/// Likewise. The session of a bridge that is not defined expires, with its backlog.
+pub const BRIDGES_SETTING: &str = "mqtt.bridges";
 const POLICY: &str = "log.cleanup.policy";
 
 /// A limit below which data is kept: its keys in order of precedence, each with the factor of its
@@ -151,6 +154,12 @@ impl StaticSettings {
         let mut reported: Configs = keys
             .filter_map(|key| Some((key.to_owned(), self.value(key)?.to_owned())))
             .collect();
+        if self.value("authorizer.class.name") == Some(STANDARD_AUTHORIZER) {
+            reported.insert(AUTHORIZER_SETTING.to_owned(), "true".to_owned());
+        }
+        if (self.value(BRIDGES_SETTING)).is_some_and(|text| !text.trim().is_empty()) {
+            reported.insert(BRIDGES_SETTING.to_owned(), "...".to_owned());
+        }
         if self.value(INITIAL_USERS_SETTING).is_some() {
             reported.insert(INITIAL_USERS_SETTING.to_owned(), String::new());
         }

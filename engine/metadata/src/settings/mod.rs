@@ -63,8 +63,8 @@ pub use listener::{
 pub use listener_keys::LISTENER_KEYS;
 pub use listener_settings::{ListenerError, ListenerSettings};
 pub use majority::{
-    AUTHORIZER_SETTING, BUDGET_SETTING, INITIAL_USERS_SETTING, MajorityDefaults, UNREAD_SETTING,
-    keeps_more,
+    AUTHORIZER_SETTING, BRIDGES_SETTING, BUDGET_SETTING, INITIAL_USERS_SETTING, MajorityDefaults,
+    UNREAD_SETTING, keeps_more,
 };
 pub use memory_budget::Machine;
 pub use memory_keys::MemorySettings;

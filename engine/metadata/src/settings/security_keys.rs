@@ -12,7 +12,8 @@ use super::layers::Layers;
 use crate::Users;
 use crate::acl::MqttAclMode;
 
-const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+pub(super) const STANDARD_AUTHORIZER: &str =
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// Sorted by name.
 pub(super) static SECURITY_KEYS: &[Key] = &[
