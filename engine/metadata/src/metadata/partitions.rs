@@ -64,7 +64,21 @@ impl Metadata {
         let results = results
             .into_iter()
             .filter_map(|result| result.or_else(|| later.next()));
-        Ok(results.collect())
+        let results = Vec::from_iter(results);
+        if !results.contains(&Err(AlterIsrError::Ineligible)) {
+            return Ok(results);
+        }
+        self.run(|draft: &mut Draft<'_>| {
+            let results = changes.iter().zip(&results).map(|(change, result)| {
+                if *result == Err(AlterIsrError::Ineligible) && !change.resigns(sender) {
+                    let record = draft.state().outdate_isr_change(change);
+                    draft.add(record.ok_or(AlterIsrError::Outdated)?);
+                }
+                *result
+            });
+            Ok(Vec::from_iter(results))
+        })
+        .await
     }
 
     /// Records the log end offsets of the unverified replicas of this `incarnation` of

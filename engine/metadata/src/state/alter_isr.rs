@@ -79,6 +79,17 @@ impl MetadataState {
         Ok(Some(state.change_to(next, key)))
     }
 
+    /// Returns the record that makes all copies of the rejected `change` outdated. A leader stops counting
+    /// the proposed members at a rejection, so a delayed copy must not add them later. Returns `None` if
+    /// the partition has changed since, possibly by such a copy.
+    #[must_use]
+    pub fn outdate_isr_change(&self, change: &IsrChange) -> Option<MetadataRecord> {
+        let key = TopicIdPartition::new(change.topic, change.partition);
+        let (_, state) = self.topic_and_partition(key)?;
+        (state.partition_epoch == change.partition_epoch)
+            .then(|| state.change_to(state.clone(), key))
+    }
+
     /// Returns the ISR that `change` proposes, in the order of the replicas, if all its members are
     /// eligible.
     fn validate_isr(

@@ -106,7 +106,11 @@ impl Controller {
             in_sync: request.in_sync.clone(),
         };
         let sender = request.sender;
-        self.commit(self.decide(|state, context| state.alter_isr(sender, &change, context))?);
+        let decided = self.decide(|state, context| state.alter_isr(sender, &change, context));
+        if decided == Err(AlterIsrError::Ineligible) {
+            self.commit(self.state.outdate_isr_change(&change));
+        }
+        self.commit(decided?);
         Ok(())
     }
 

@@ -179,8 +179,15 @@ fn a_new_leader_adds_only_complete_replicas_to_the_isr() {
     check(bounds, &[Case::CleanElection, Case::IsrExpansion]);
 }
 
-/// No broker is fenced here. A retry that is rejected while the first copy of the request is still
-/// on its way violates the properties: the leader stops counting a replica that the copy then adds.
+#[test]
+fn a_delayed_alter_isr_has_no_effect_after_its_retry_was_rejected() {
+    let bounds = Bounds {
+        faults: &[&[Fence(C)], &[AlterIsrTimeout(A)], &[Lag(A)]],
+        ..ONE_RECORD
+    };
+    check(bounds, &[Case::IneligibleReplica, Case::StaleAlterIsr]);
+}
+
 #[test]
 fn a_proposed_member_counts_while_alter_isr_is_retried() {
     let bounds = Bounds {
