@@ -68,6 +68,8 @@ impl MetadataState {
         self.next_producer_id = self.next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS);
         // A rebalance was planned for other brokers, and may be removing a survivor.
         self.rebalance = None;
+        // The lost brokers may have completed that backup, with more records than are left here.
+        Arc::make_mut(&mut self.remote.backups).running = None;
         // The survivors report again, and the lost brokers must not outvote them.
         self.deletion_reports = Default::default();
         for id in survivors {
