@@ -59,6 +59,8 @@ pub(crate) struct ReplicaState {
     pub(crate) is_in_sync: bool,
     /// Whether a link appends instead of the clients: see [`Partition::set_mirrored`].
     pub(crate) is_mirrored: bool,
+    /// See [`Partition::set_next_producer_id`].
+    pub(crate) next_producer_id: highwater_types::ProducerId,
     /// When the pending timer of [`ReplicaState::refetch_after`] fires.
     pub(crate) refetch_at: Option<Duration>,
     pub(crate) offsets: Offsets,
@@ -116,6 +118,7 @@ impl ReplicaState {
             role: Role::Idle,
             is_in_sync: false,
             is_mirrored: false,
+            next_producer_id: highwater_types::ProducerId(i64::MAX),
             refetch_at: None,
             offsets,
             delayed_produces: DelayedProduces::default(),

@@ -124,6 +124,12 @@ impl Partition {
         self.apply_state_locked(&mut self.lock(), metadata, tier);
     }
 
+    /// Records that the cluster has allocated no producer id from `next` on. Call it before
+    /// [`Partition::apply_partition_state`], with the same metadata image or a newer one.
+    pub fn set_next_producer_id(&self, next: ProducerId) {
+        self.lock().next_producer_id = next;
+    }
+
     pub(crate) fn apply_state_locked(
         &self,
         state: &mut ReplicaState,
@@ -146,11 +152,9 @@ impl Partition {
         }
         if state.predates_unclean_election() {
             // Producers whose records were lost continue with their next sequence number, so accept
-            // any sequence from an unknown producer (KAFKA-15591).
-            state
-                .log
-                .producers_mut()
-                .allow_unknown_up_to(ProducerId(i64::MAX));
+            // any sequence from an unknown producer that may exist by now (KAFKA-15591).
+            let newest = ProducerId(state.next_producer_id.0 - 1);
+            state.log.producers_mut().allow_unknown_up_to(newest);
         }
         if is_elected {
             state.count_leader_change(metadata, is_same_epoch);

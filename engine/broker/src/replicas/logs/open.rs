@@ -180,6 +180,7 @@ impl LogManager {
         if metadata.topic_by_id(key.topic).is_some() {
             partition.set_mirrored(metadata.links().mirror(key.topic).is_some());
         }
+        partition.set_next_producer_id(metadata.next_producer_id());
         partition.apply_partition_state(state, metadata.tier(key));
     }
 
