@@ -116,6 +116,7 @@ impl BrokerContext {
             own.map_or(&cluster.internal, |(_, address)| address)
                 .clone()
         });
+        let initial_node_count = (config.cluster.as_ref()).map_or(1, |cluster| cluster.nodes.len());
         let settings = metadata.broker_settings();
         let (bytes_max, gauge) = limit_monitor.memory().cache(MemoryKind::ReadCache);
         let read_cache = ReadCache::new(bytes_max, gauge);
@@ -131,7 +132,7 @@ impl BrokerContext {
             group_writes: Lock::new(GroupWrites::new()),
             key_scans: Lock::default(),
             ownerless_retained: OwnerlessRetained::default(),
-            peer_clocks: PeerClocks::new(&runtime, &metadata),
+            peer_clocks: PeerClocks::new(&runtime, &metadata, initial_node_count),
             disk_space: DiskSpace::new(&runtime),
             routed_peers: peers.as_ref().map(|peers| peers.routed(&metadata)),
             limit_monitor,

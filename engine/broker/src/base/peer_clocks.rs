@@ -19,6 +19,8 @@ pub struct PeerClocks {
     runtime: Runtime,
     metadata: Metadata,
     started_at: Duration,
+    /// The number of nodes in `cluster.nodes`.
+    initial_node_count: usize,
     readings: Lock<BTreeMap<BrokerId, Reading>>,
     /// The last time of a majority that this broker has found, or that another has reported.
     last_majority: Lock<Option<Reading>>,
@@ -43,11 +45,12 @@ impl Reading {
 }
 
 impl PeerClocks {
-    pub(crate) fn new(runtime: &Runtime, metadata: &Metadata) -> Self {
+    pub(crate) fn new(runtime: &Runtime, metadata: &Metadata, initial_node_count: usize) -> Self {
         Self {
             runtime: runtime.clone(),
             metadata: metadata.clone(),
             started_at: runtime.mono(),
+            initial_node_count,
             readings: Lock::default(),
             last_majority: Lock::default(),
             running_since_ms: runtime.wall_ms().into(),
@@ -92,11 +95,21 @@ impl PeerClocks {
     /// The time on which the clocks of a majority of the brokers agree, if this broker has read such
     /// clocks. It is that of its own system if that is among them.
     pub fn majority_time_ms(&self) -> Option<i64> {
-        let count = self.metadata.state().brokers().count();
+        let count = self.clock_count();
         let own = [self.runtime.system_wall_ms()];
         let clocks = Vec::from_iter(own.into_iter().chain(self.estimates().into_values()));
         let has_majority = |wall_ms: &i64| count_near(clocks.iter(), *wall_ms) > count / 2;
         clocks.iter().copied().find(has_majority)
+    }
+
+    /// The number of brokers. While the cluster is new and has no topic, that includes the nodes that have
+    /// yet to register: the first one is no majority by itself.
+    pub fn clock_count(&self) -> usize {
+        let state = self.metadata.state();
+        match state.topics().next() {
+            None => state.brokers().count().max(self.initial_node_count),
+            Some(_) => state.brokers().count(),
+        }
     }
 
     /// Like [`PeerClocks::majority_time_ms`], or else the last such time, advanced until now.
@@ -117,6 +130,7 @@ impl PeerClocks {
     /// Brokers that run together must use the same, or they misjudge the age of each other's records.
     /// If no majority was ever known they take the latest, because a wrong clock is usually behind.
     pub fn agreed_time_ms(&self) -> i64 {
+        plant!("own-clock-wins" => return self.runtime.system_wall_ms());
         let (own, now) = (self.runtime.system_wall_ms(), self.runtime.mono());
         let latest_other = {
             let readings = self.readings.lock();

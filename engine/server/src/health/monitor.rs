@@ -44,6 +44,9 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// may show the last reading of the previous run.
 const START_CLOCK_ERROR_MS: u64 = 1_000;
 
+/// How often a broker that waits for the agreed time looks for brokers that have registered since.
+const REGISTRATION_POLL: Duration = Duration::from_millis(20);
+
 /// A broker whose last response is older counts as unreachable. One missed poll does not suffice.
 const RESPONSE_AGE_MAX: Duration = Duration::from_secs(10);
 
@@ -148,29 +151,44 @@ impl Monitor {
     /// Waits until this broker has read the other clocks and follows the agreed time, so that it stamps
     /// no record with a wrong one. Gives up after [`POLL_TIMEOUT`].
     pub(crate) async fn await_agreed_clock(self: &Arc<Self>) {
-        let (runtime, metadata) = (self.broker.runtime(), self.broker.metadata());
-        // Fenced brokers count too, because after a power loss all of them are.
-        let mut others = metadata.state().broker_ids();
-        others.retain(|id| *id != metadata.broker() && !self.broker.is_alone());
-        let pending = Rc::new(Cell::new(others.len()));
-        for id in others {
-            let (this, pending) = (Arc::clone(self), pending.clone());
-            runtime.spawn("read-clock", async move {
-                for (id, (health, _)) in this.call_each(&[id], DescribeBrokerHealth {}).await {
-                    this.broker
-                        .peer_clocks()
-                        .observe(id, health.wall_ms, health.majority_wall_ms);
+        let (runtime, clocks) = (self.broker.runtime(), self.broker.peer_clocks());
+        let (mut asked, pending) = (vec![self.broker.metadata().broker()], Rc::new(Cell::new(0)));
+        let deadline = runtime.mono() + POLL_TIMEOUT;
+        while runtime.mono() < deadline {
+            // Fenced brokers count too, because after a power loss all of them are.
+            for id in self.broker.metadata().state().broker_ids() {
+                if !asked.contains(&id) && !self.broker.is_alone() {
+                    asked.push(id);
+                    self.read_clock(id, &pending);
                 }
-                pending.update(|count| count - 1);
-                this.broker.peer_clocks().changed.notify_all();
-            });
+            }
+            let has_read_all = || {
+                pending.get() == 0
+                    && (self.broker.is_alone() || asked.len() >= clocks.clock_count())
+            };
+            let is_agreed = || {
+                (has_read_all() || clocks.last_majority_time_ms().is_some())
+                    && clocks.agreed_time_ms().abs_diff(runtime.wall_ms()) < START_CLOCK_ERROR_MS
+            };
+            let agreed = clocks.changed.wait_until(is_agreed);
+            if timeout(runtime, REGISTRATION_POLL, agreed).await.is_some() {
+                return;
+            }
         }
-        let clocks = self.broker.peer_clocks();
-        let is_agreed = || {
-            (pending.get() == 0 || clocks.last_majority_time_ms().is_some())
-                && clocks.agreed_time_ms().abs_diff(runtime.wall_ms()) < START_CLOCK_ERROR_MS
-        };
-        timeout(runtime, POLL_TIMEOUT, clocks.changed.wait_until(is_agreed)).await;
+    }
+
+    /// Reads the clock of the broker `id` in the background, and counts that in `pending` meanwhile.
+    fn read_clock(self: &Arc<Self>, id: BrokerId, pending: &Rc<Cell<usize>>) {
+        let (this, pending) = (Arc::clone(self), Rc::clone(pending));
+        pending.update(|count| count + 1);
+        self.broker.runtime().spawn("read-clock", async move {
+            let clocks = this.broker.peer_clocks();
+            for (id, (health, _)) in this.call_each(&[id], DescribeBrokerHealth {}).await {
+                clocks.observe(id, health.wall_ms, health.majority_wall_ms);
+            }
+            pending.update(|count| count - 1);
+            clocks.changed.notify_all();
+        });
     }
 
     /// See [`crate::Server::health`].
