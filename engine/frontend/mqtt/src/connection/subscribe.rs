@@ -364,12 +364,14 @@ impl Connection {
             ..Subscription::of_log((options, id), &starts)
         };
         let subscription = match (&old, &requested.replay) {
-            // Replacing a subscription does not interrupt its messages (3.8.4).
-            (Some(old), _) => Subscription {
+            // The edited filter of an outbound bridge applies to its backlog too.
+            (Some(old), _) if subscriber.port == 0 => Subscription {
                 options,
                 id,
+                offline_qos: options.qos,
                 ..Subscription::clone(old)
             },
+            (Some(old), _) => old.replaced((options, id), offset_count),
             (None, Some(found)) => {
                 stats::add(&hub.ctx.stats.replays, 1);
                 Subscription {

@@ -66,7 +66,7 @@ pub(crate) fn dispatch<'a>(
             let subscriber = &*of_session[0].1.0;
             let subscriptions = of_session.iter().map(|(_, it)| &*it.1).filter(|it| {
                 let is_own = || message.fields.client_id == Some(subscriber.client_id.as_bytes());
-                let starts = match it.options.qos.min(message.qos()) {
+                let starts = match it.offline_qos.min(message.qos()) {
                     QoS::AtMostOnce if !subscriber.must_keep(&message) => &it.qos0_starts,
                     _ => &it.starts,
                 };

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use highwater_protocol_mqtt::SubscriptionOptions;
+use highwater_protocol_mqtt::{QoS, SubscriptionOptions};
 
 use super::filter_map::FilterMap;
 use crate::filter::{filter_cost, is_replay};
@@ -30,6 +30,9 @@ pub(crate) struct Subscription {
     /// The same for QoS 0. They are later in a resumed session, which skips such messages from the
     /// time that it was offline.
     pub(crate) qos0_starts: Rc<StartOffsets>,
+    /// The QoS that it had while the session was offline. It decides which records below `qos0_starts`
+    /// have waited for the session, whatever the QoS is now.
+    pub(crate) offline_qos: QoS,
     /// How many of `starts` its record has.
     pub(crate) stored_offset_count: usize,
     /// Unique in the connection. A replacement keeps it; a subscription after an UNSUBSCRIBE does not.
@@ -60,6 +63,7 @@ impl Subscription {
             member: None,
             starts: Rc::clone(starts),
             qos0_starts: Rc::clone(starts),
+            offline_qos: options.qos,
             stored_offset_count: 0,
             serial: 0,
             slot: 0,
@@ -72,6 +76,28 @@ impl Subscription {
             member: Some(member),
             ..Self::of_log(options, &Rc::default())
         }
+    }
+
+    /// The subscription with other options, which neither lose nor repeat a message (3.8.4). At most
+    /// `offset_count` of its offsets are ahead of the session.
+    pub(crate) fn replaced(
+        &self,
+        (options, id): (SubscriptionOptions, Option<u32>),
+        offset_count: usize,
+    ) -> Self {
+        let mut new = Self {
+            options,
+            id,
+            ..self.clone()
+        };
+        let is_raised = self.offline_qos == QoS::AtMostOnce && options.qos > QoS::AtMostOnce;
+        // The next connection knows only the new QoS, and would get the records that this one skips. A
+        // broker that has crashed may have sent them.
+        if is_raised && self.starts != self.qos0_starts {
+            new.starts = Rc::new(self.starts.raised(&self.qos0_starts));
+            new.stored_offset_count = self.stored_offset_count.max(offset_count);
+        }
+        new
     }
 
     /// Whether both have the same record.
