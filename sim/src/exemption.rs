@@ -118,6 +118,11 @@ pub enum Exemption {
     /// A mirrored partition has stopped after its source may have lost records, and the two final
     /// logs do not show the difference.
     LinkSourceCut,
+    /// A group is below its last commit in a mirror. The link may have moved the offset beyond that commit
+    /// first, and from then on the offset follows the link in both directions.
+    MirrorCommitOvertaken,
+    /// The state of a transaction was evicted after `cluster recover` had aborted it.
+    AbortedByRecovery,
 }
 
 impl Exemption {
@@ -202,6 +207,8 @@ impl Exemption {
             Self::LinkBatchDeleted => "link-batch-deleted",
             Self::LinkProducerExpired => "link-producer-expired",
             Self::LinkSourceCut => "link-source-cut",
+            Self::MirrorCommitOvertaken => "mirror-commit-overtaken",
+            Self::AbortedByRecovery => "aborted-by-recovery",
         }
     }
 }

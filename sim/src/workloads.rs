@@ -19,6 +19,7 @@ mod quiet;
 mod reconfigurer;
 mod remote;
 mod repeater;
+mod resubscriber;
 pub(crate) mod security;
 mod share;
 mod upgrade;
@@ -47,6 +48,7 @@ const ALL: &[Kind] = &[
     Kind::of::<remote::RemoteStorage>(),
     Kind::of::<share::ShareGroupPlan>(),
     Kind::of::<limits::LimitsPlan>(),
+    Kind::of::<resubscriber::ResubscriberPlan>(),
     Kind::of::<disaster::Disaster>(),
     Kind::of::<availability::AvailabilityPlan>(),
     // Last, because it removes the faults that the others have drawn.

@@ -6,6 +6,7 @@
 mod check;
 mod groups;
 mod ledger;
+mod mirror_commits;
 mod mqtt;
 mod omitted;
 mod operator;
@@ -35,6 +36,7 @@ impl Workload for LinksPlan {
             "mqtt.retained-gap-filled",
             "workload.link-group-offset-copied",
             "workload.link-loop-ended",
+            "workload.link-mirror-committed",
             "workload.link-mirror-stopped",
             "workload.link-promoted",
             "workload.link-promotion-rejected",

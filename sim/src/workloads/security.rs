@@ -27,6 +27,7 @@ impl Workload for SecurePlan {
             "workload.replay-rejected",
             "workload.request-denied",
             "workload.resource-exhausted",
+            "workload.second-user-at-eviction",
             "workload.throttled",
             "workload.unauthenticated-closed",
         ]

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_types::{Principal, TopicId, TopicIdPartition};
+use highwater_types::{Principal, TopicId, TopicIdPartition, plant};
 
 use crate::groups::group::Group;
 use crate::groups::pending::{Change, PendingLog};
@@ -194,6 +194,7 @@ impl Group {
     fn is_changed_by(&self, copy: &CommitOffset) -> bool {
         let topic = self.offsets.get(&copy.topic);
         let old = topic.and_then(|topic| topic.get(&copy.partition));
+        plant!("mirror-rewinds-commit" => let old = old.filter(|old| old.origin != OffsetOrigin::Client));
         old.filter(|old| old.topic_id == copy.topic_id)
             .is_none_or(|old| match old.origin {
                 OffsetOrigin::Client => copy.offset > old.offset,

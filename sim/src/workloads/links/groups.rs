@@ -16,9 +16,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::ledger;
 use super::pair::{Pair, ledger_of, persist, rng_of};
 use super::topics::{ORDERS, SHORT, key_of, partition_count};
+use super::{ledger, mirror_commits};
 use crate::client::direct::DirectClient;
 use crate::client::retry::retry;
 use crate::client::wire;
@@ -43,7 +43,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(900);
 const NAME: &str = "committer";
 
 /// The offset and metadata of each topic and partition.
-type Offsets = BTreeMap<(String, i32), (i64, Option<StrBytes>)>;
+pub(super) type Offsets = BTreeMap<(String, i32), (i64, Option<StrBytes>)>;
 
 /// Adds the two members.
 pub(super) async fn join(pair: &Pair) -> Result<(), Failure> {
@@ -98,7 +98,7 @@ pub(super) async fn leave(pair: &Pair) -> Result<(), Failure> {
     .await
 }
 
-/// Starts the commits at the source, and the checks in the mirror.
+/// Starts the commits in both clusters, and the checks in the mirror.
 pub(super) fn start(pair: &Pair) {
     let own = pair.clone();
     pair.spawn(NAME, async move {
@@ -115,6 +115,7 @@ pub(super) fn start(pair: &Pair) {
     });
     if !pair.plan.garbles() {
         pair.spawn("offset-watcher", watch(pair.clone()));
+        pair.spawn("mirror-committer", mirror_commits::run(pair.clone()));
     }
 }
 
@@ -215,6 +216,7 @@ pub(super) async fn check_offsets(pair: &Pair, limit: Duration) -> Result<(), Fa
             ));
         }
     }
+    mirror_commits::check_final(pair, limit).await?;
     retry(&pair.here, limit, async || {
         let (source, mirror) = (
             fetch_all(&pair.other, MOVING).await?,
@@ -246,12 +248,15 @@ pub(super) async fn check_offsets(pair: &Pair, limit: Duration) -> Result<(), Fa
     .await
 }
 
-async fn fetch_all(run: &Rc<Run>, group: &'static str) -> Result<Offsets, Failure> {
+pub(super) async fn fetch_all(run: &Rc<Run>, group: &'static str) -> Result<Offsets, Failure> {
     let mut client = DirectClient::new(run, "reader");
     persist(run, "reader", async || fetch(&mut client, group).await).await
 }
 
-async fn fetch(client: &mut DirectClient, group: &'static str) -> Result<Offsets, ClientError> {
+pub(super) async fn fetch(
+    client: &mut DirectClient,
+    group: &'static str,
+) -> Result<Offsets, ClientError> {
     let request = OffsetFetchRequest::default()
         .with_group_id(wire::group(group))
         .with_topics(None);

@@ -12,6 +12,7 @@ use highwater_testbed::ClientError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::ledger::Ledger;
+use super::mirror_commits::MirrorCommits;
 use super::plan::{LinkKind, LinksPlan};
 use super::share::ShareGroup;
 use crate::client::retry::retry_requests;
@@ -40,6 +41,7 @@ pub(super) struct State {
     pub client_count: Cell<usize>,
     /// The generation and the id of the moving group's member at the source.
     pub member: RefCell<Option<(i32, StrBytes)>>,
+    pub mirror_commits: RefCell<MirrorCommits>,
     /// What the source has last acknowledged of the share group.
     pub share_group: RefCell<ShareGroup>,
     /// What the operator was shown before the promotion.

@@ -241,6 +241,24 @@ impl LinksPlan {
         }
     }
 
+    /// Grows the destination while batches are in flight, and then makes the link resend them.
+    fn add_partition_in_flight(&mut self, plan: &Plan, rng: &mut SimRng) {
+        let slow = LinkStep::Slow {
+            latency: pick_ms(rng, 150, 500),
+            bandwidth: 0,
+            lasts: plan.safety,
+        };
+        self.options.topics_exist = true;
+        self.steps.push((Duration::from_millis(500), slow));
+        for _ in 0..pick(rng, 1, 2) {
+            let at = plan.safety * pick(rng, 25, 75) as u32 / 100;
+            self.steps.extend([
+                (at, LinkStep::AddRemotePartition),
+                (at + pick_ms(rng, 100, 1_000), LinkStep::Reset),
+            ]);
+        }
+    }
+
     fn add_changes(&mut self, plan: &mut Plan, rng: &mut SimRng) {
         let (is_pull, is_push) = (self.is_pull(), self.direction == LinkKind::Push);
         for (step, permille, count_max) in [
@@ -256,6 +274,9 @@ impl LinksPlan {
             if chance(rng, permille) {
                 self.add_steps(plan, count_max, rng, |_| step);
             }
+        }
+        if !is_pull && chance(rng, 150) {
+            self.add_partition_in_flight(plan, rng);
         }
         if !is_pull || self.garbles() {
             return;

@@ -8,6 +8,7 @@ pub(super) mod acls;
 mod admin;
 mod audit_log;
 pub(crate) mod connection;
+pub(super) mod eviction;
 mod greedy;
 mod hook_device;
 mod kafka_tenant;
@@ -28,6 +29,7 @@ use highwater_testbed::ClientError;
 use rand_chacha::rand_core::Rng;
 
 use self::admin::Admin;
+use self::eviction::Eviction;
 use self::greedy::GreedyUser;
 use self::hook_device::HookDevice;
 use self::kafka_tenant::KafkaTenant;
@@ -93,6 +95,9 @@ pub(crate) fn broker_settings(plan: SecurePlan) -> Vec<(&'static str, String)> {
     if plan.hook {
         settings.extend(hook_device::broker_settings(plan));
     }
+    if plan.eviction {
+        settings.extend(eviction::broker_settings());
+    }
     if plan.mosquitto {
         settings.push(("mqtt.acl.mode", "mosquitto".to_owned()));
         settings.push(("mqtt.drop.denied.publishes", "true".to_owned()));
@@ -154,11 +159,13 @@ impl SecureWorkload {
             (MQTT_TOPIC, plan.mqtt),
             (QUOTA_TOPIC, plan.quota),
             (greedy::TOPIC, plan.greedy.is_some()),
+            (eviction::TOPIC, plan.eviction),
         ];
         for (name, _) in topics.into_iter().filter(|(_, is_used)| *is_used) {
             let shape = (1, run.replication());
-            // The brokers' default can be smaller than one record of that topic.
-            let settings = (name == greedy::TOPIC).then(|| ("segment.bytes", "1048576".to_owned()));
+            // The brokers' default is too small for the greedy user's records.
+            let is_large = [greedy::TOPIC, eviction::TOPIC].contains(&name);
+            let settings = is_large.then(|| ("segment.bytes", "1048576".to_owned()));
             let create = async || {
                 create(&mut route, name, shape, settings.as_slice()).await?;
                 Ok(run.cluster.topic_id(name).0.is_some())
@@ -171,6 +178,11 @@ impl SecureWorkload {
         if plan.retained_limit {
             let fill = async || retained_limit::fill(&checker).await;
             retry(run, until, "setting retained messages", fill).await?;
+        }
+        if plan.eviction {
+            let mut eviction = Eviction::new(&checker);
+            let create = async || eviction.set_up().await.map(|()| true);
+            retry(run, until, "the creation of idle producers", create).await?;
         }
         Ok(())
     }
@@ -201,6 +213,9 @@ impl SecureWorkload {
         }
         if let Some(attack) = plan.greedy {
             run.spawn("greedy".to_owned(), GreedyUser::new(checker, attack).run());
+        }
+        if plan.eviction {
+            run.spawn(eviction::NAME.to_owned(), Eviction::new(checker).run());
         }
         for key in QUOTA_KEYS.into_iter().filter(|_| plan.quota) {
             run.spawn(
@@ -240,6 +255,11 @@ impl SecureWorkload {
             let (mut greedy, until) = (GreedyUser::new(checker, attack), exec::now() + LIMIT);
             let what = format!("a user beside one that is limited in its {}", attack.name());
             retry(run, until, &what, async || greedy.finish().await).await?;
+        }
+        if self.plan.eviction {
+            let (mut eviction, until) = (Eviction::new(checker), exec::now() + LIMIT);
+            let finish = async || eviction.finish().await.map(|()| true);
+            retry(run, until, "the producers of two users", finish).await?;
         }
         if self.plan.audit_topic {
             audit_log::check_topic(checker, &mut admin).await?;

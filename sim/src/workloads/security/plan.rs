@@ -52,6 +52,9 @@ pub struct SecurePlan {
     pub hook_super_users: bool,
     /// What a greedy user exhausts.
     pub greedy: Option<Attack>,
+    /// Whether the greedy user makes the brokers evict producers and transactional ids.
+    #[serde(default)]
+    pub eviction: bool,
 }
 
 /// The resource that a greedy user exhausts.
@@ -116,7 +119,7 @@ impl WorkloadPlan for SecurePlan {
         }
         let hook_rng = &mut stream(plan.seed, "plan.security.hook");
         let hook = chance(hook_rng, 400);
-        Some(Self {
+        let mut secure = Self {
             hook,
             hook_super_users: hook && chance(hook_rng, 300),
             pause_max: pick_ms(rng, 100, 1_000),
@@ -129,7 +132,14 @@ impl WorkloadPlan for SecurePlan {
             audit_topic: chance(rng, 400),
             greedy: chance(rng, 500).then(|| one_of(rng, attacks)),
             plain_only: chance(rng, 100),
-        })
+            eviction: false,
+        };
+        if secure.greedy.is_none() {
+            secure.eviction = true;
+            // What a kind of state keeps protects the producers of the other workloads.
+            plan.settings.remove("knob.eviction.kept.divisor");
+        }
+        Some(secure)
     }
 
     fn parse(file: &Fields<'_>, _: &mut Plan) -> Result<Option<Self>, String> {
@@ -142,10 +152,11 @@ impl WorkloadPlan for SecurePlan {
 
     fn configure(&self, _: &Plan, setup: &mut Setup) {
         setup.has_replicated_defaults = true;
-        setup.fills_state |= self.greedy.is_some() || self.retained_limit;
+        setup.fills_state |= self.greedy.is_some() || self.retained_limit || self.eviction;
         setup.further_clients += 2
             * (usize::from(self.kafka) + usize::from(self.mqtt) + usize::from(self.quota))
             + usize::from(self.hook) * super::clients::HOOK_DEVICE_COUNT
+            + usize::from(self.eviction) * super::clients::eviction::CONNECTIONS
             + self.greedy.map_or(0, |_| Attack::CONNECTIONS.into());
         setup.sasl_listeners.push(Protocol::Kafka);
         if self.mqtt {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
 use highwater_runtime::{Lock, MemoryAccount, Runtime};
-use highwater_types::{FairUsage, Knob, MemoryClass, Principal};
+use highwater_types::{FairUsage, Knob, MemoryClass, Principal, plant};
 
 /// A pass visits the whole table, so it frees one of this many parts of the limit on state at once.
 const PARTS: usize = 32;
@@ -70,6 +70,7 @@ impl Evictor {
             entries.sort_by_key(|entry| entry.idle_ms);
         }
         let mut holders = BinaryHeap::from_iter(usage.holders().map(|(owner, held)| {
+            plant!("eviction-ignores-usage" => let held = usize::from(idle.contains_key(owner)) << 30);
             // Of equal holders, one with idle entries comes first.
             (held, idle.contains_key(owner), owner)
         }));

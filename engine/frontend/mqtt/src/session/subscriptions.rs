@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use highwater_protocol_mqtt::{QoS, SubscriptionOptions};
+use highwater_types::plant;
 
 use super::filter_map::FilterMap;
 use crate::filter::{filter_cost, is_replay};
@@ -90,18 +91,22 @@ impl Subscription {
             id,
             ..self.clone()
         };
+        plant!("resubscribe-skips-backlog" => new.offline_qos = new.offline_qos.min(options.qos));
         let is_raised = self.offline_qos == QoS::AtMostOnce && options.qos > QoS::AtMostOnce;
+        plant!("resubscribe-repeats-qos0" => let is_raised = false);
         // The next connection knows only the new QoS, and would get the records that this one skips. A
         // broker that has crashed may have sent them.
         if is_raised && self.starts != self.qos0_starts {
             new.starts = Rc::new(self.starts.raised(&self.qos0_starts));
             new.stored_offset_count = self.stored_offset_count.max(offset_count);
         }
+        plant!("resubscribe-repeats-qos0" => new.offline_qos = options.qos);
         new
     }
 
     /// Whether both have the same record.
     pub(super) fn is_stored_as(&self, other: &Self) -> bool {
+        plant!("resubscribe-not-stored" => return self.starts == other.starts);
         let stored = |it: &Self| {
             (
                 it.options.qos,

@@ -281,8 +281,8 @@ impl GreedyUser {
     }
 }
 
-/// A group id or client id. `Aa` and `BB` have the same hash, so all have the same coordinator.
-fn name_of(number: u16) -> String {
+/// A group id, client id or transactional id. `Aa` and `BB` have the same hash, so all have the same coordinator.
+pub(super) fn name_of(number: u16) -> String {
     (0..16)
         .map(|bit| ["Aa", "BB"][usize::from((number >> bit) & 1)])
         .collect()
