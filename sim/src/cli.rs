@@ -59,6 +59,9 @@ enum Command {
         /// List how often each coverage event occurred, and in how many seeds.
         #[arg(long)]
         coverage: bool,
+        /// Also write the result as JSON to this file, for example for ci/inventory.
+        #[arg(long, value_name = "FILE")]
+        save: Option<std::path::PathBuf>,
         /// The first seed [default: 1; 1000000 with --cluster; 5000000000 with --links].
         #[arg(long, value_name = "SEED")]
         first: Option<u64>,
@@ -306,6 +309,7 @@ fn execute(command: Command) -> Result<u8, String> {
             links,
             with,
             coverage,
+            save,
             first,
             jobs,
             bug,
@@ -337,7 +341,7 @@ fn execute(command: Command) -> Result<u8, String> {
                 jobs: jobs.count(),
                 mutant: bug.mutant,
             };
-            Ok(swarm::swarm(batch, format.output))
+            swarm::swarm(batch, format.output, save.as_deref())
         }
         Command::Replay {
             run,

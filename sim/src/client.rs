@@ -17,6 +17,7 @@ pub(crate) mod records;
 pub(crate) mod request;
 pub(crate) mod retry;
 pub(crate) mod route;
+pub(crate) mod sent;
 pub(crate) mod wire;
 
 pub(crate) use codec::CODECS;

@@ -1,14 +1,15 @@
 //! The simulator's output: failure reports, batch totals and coverage requirements.
 
 mod entry;
+mod features;
 mod run_report;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::client::API_EVENTS;
+use crate::client::{API_EVENTS, sent};
 use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, counted};
 use crate::run::Judged;
 use crate::simulation::Outcome;
@@ -45,6 +46,10 @@ pub struct Totals {
     pub marks: BTreeMap<&'static str, u64>,
     /// The number of runs in which each of those events occurred.
     pub seeds_with_mark: BTreeMap<&'static str, u64>,
+    /// The operations and the values of fields that the clients sent, for `ci/inventory`.
+    pub sent: BTreeSet<&'static str>,
+    /// For each pair of features, the number of runs that used both.
+    pub feature_pairs: BTreeMap<String, u64>,
     /// Records acknowledged.
     pub acked: u64,
     /// Records read during the runs.
@@ -70,8 +75,13 @@ impl Totals {
         for (kind, count) in &outcome.fault_counts {
             *self.fault_counts.entry(kind).or_default() += count;
         }
+        for (pair, is_used) in features::pairs(outcome) {
+            *self.feature_pairs.entry(pair).or_default() += u64::from(is_used);
+        }
         for (event, count) in outcome.events() {
-            if !outcome.fault_counts.contains_key(event) {
+            if let Some(value) = event.strip_prefix(sent::PREFIX) {
+                self.sent.insert(value);
+            } else if !outcome.fault_counts.contains_key(event) {
                 *self.marks.entry(event).or_default() += count;
                 *self.seeds_with_mark.entry(event).or_default() += u64::from(count > 0);
             }
@@ -126,6 +136,8 @@ impl Totals {
             "faults_without_effect": self.faults_without_effect,
             "coverage": self.marks,
             "coverage_seeds": self.seeds_with_mark,
+            "sent": self.sent,
+            "feature_pairs": self.feature_pairs,
             "missing_coverage": self.unhit(),
         })
     }

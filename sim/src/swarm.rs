@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -43,8 +44,11 @@ pub struct Batch {
     pub mutant: Option<Mutant>,
 }
 
-/// Runs a batch; returns the exit code.
-pub fn swarm(batch: Batch, format: Format) -> u8 {
+/// Runs a batch, and writes its JSON result to `save`; returns the exit code.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn swarm(batch: Batch, format: Format, save: Option<&Path>) -> Result<u8, String> {
     let began = cpu_time();
     let output = Output::with_progress(format, batch.seeds, "seeds");
     let results = Mutex::new(Results::default());
@@ -97,12 +101,16 @@ pub fn swarm(batch: Batch, format: Format) -> u8 {
         output.text("all properties held");
     }
     output.text(&totals.summary(cpu));
-    match () {
+    if let Some(path) = save {
+        std::fs::write(path, json.to_string())
+            .map_err(|error| format!("Cannot write {}: {error}.", path.display()))?;
+    }
+    Ok(match () {
         () if totals.failed > 0 => 1,
         () if !differences.is_empty() => 3,
         () if !unhit.is_empty() || totals.judges_too_few() => 5,
         () => 0,
-    }
+    })
 }
 
 /// Calls `job` with each of `numbers`, in order and on `jobs` threads, until a call returns false.

@@ -9,7 +9,9 @@ use highwater_protocol_mqtt::{
 };
 use highwater_testbed::{ClientError, MqttConnection};
 
+use super::sent;
 use crate::cluster::process::MQTT_PORT;
+use crate::cluster::runtime::Marks;
 use crate::exec;
 use crate::run::Run;
 
@@ -28,6 +30,7 @@ pub(crate) struct MqttSocket {
     pub topic_bytes_max: u64,
     pub publish_count: u64,
     connection: MqttConnection,
+    marks: Marks,
 }
 
 /// The fields of a CONNECT. By default, it starts a clean session without a keep alive.
@@ -71,6 +74,7 @@ impl MqttSocket {
             topic_bytes_max: 0,
             publish_count: 0,
             connection: MqttConnection::connect(&run.connector, &address, version, limit).await?,
+            marks: run.marks.clone(),
         })
     }
 
@@ -103,6 +107,7 @@ impl MqttSocket {
             .max((HEADER_BYTES_MAX + topic.len() + len) as u64);
         self.topic_bytes_max = self.topic_bytes_max.max(topic.len() as u64);
         self.publish_count += u64::from(matches!(packet, Packet::Publish(_)));
+        sent::mqtt(&self.marks, &packet);
         self.connection.send(packet);
     }
 

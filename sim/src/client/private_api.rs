@@ -1,5 +1,6 @@
 //! Sends the command line's own requests to a Kafka listener.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -8,6 +9,7 @@ use highwater_protocol_peer::{Request, Response};
 use highwater_runtime::NetBackend;
 use highwater_runtime::task::{Either, select_biased};
 
+use super::sent;
 use crate::cluster::process::PORT;
 use crate::exec;
 use crate::run::Run;
@@ -15,7 +17,11 @@ use crate::run::Run;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends `request` to broker `node` on a new connection; `None` if no response arrives.
-pub(crate) async fn call<R: Request>(run: &Run, node: u8, request: &R) -> Option<Response<R>> {
+pub(crate) async fn call<R: Request + Debug>(
+    run: &Run,
+    node: u8,
+    request: &R,
+) -> Option<Response<R>> {
     let exchange = async {
         let address = format!("10.0.0.{node}:{PORT}");
         let (mut reader, mut writer) = run.net.connect(&address, TIMEOUT).await.ok()?;
@@ -23,6 +29,7 @@ pub(crate) async fn call<R: Request>(run: &Run, node: u8, request: &R) -> Option
             .write_all(&mut encode_request(request, 0))
             .await
             .ok()?;
+        sent::admin(&run.marks, request);
         let mut input = BytesMut::new();
         while input
             .first_chunk()

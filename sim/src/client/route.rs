@@ -15,7 +15,8 @@ use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, TopicNam
 use rand_chacha::rand_core::Rng;
 
 use super::limits::{self, Item};
-use super::wire::{Request, api_event};
+use super::sent;
+use super::wire::Request;
 use crate::cluster::process::PORT;
 use crate::exec;
 use crate::history::TopicPartition;
@@ -208,7 +209,7 @@ impl Router {
             .metadata_clients
             .get_mut(&broker)
             .expect("inserted above");
-        self.run.marks.add(api_event::<R>());
+        sent::kafka(&self.run.marks, version, request);
         let response = guide.call(version, request, self.response_timeout).await;
         if response.is_err() {
             self.metadata_clients.remove(&broker);
@@ -307,7 +308,7 @@ impl Router {
         if let Ok(correlation) = sent {
             self.sent_at
                 .insert((broker, correlation), (began, Item::of(&self.run, request)));
-            self.run.marks.add(api_event::<R>());
+            sent::kafka(&self.run.marks, version, request);
         } else {
             self.disconnect(broker);
         }

@@ -1,5 +1,6 @@
 //! What all clients know about the protocol: the served APIs and versions, and topic ids.
 
+use std::fmt::Debug;
 use std::sync::LazyLock;
 
 use highwater_protocol_kafka::message::api;
@@ -15,9 +16,9 @@ use crate::history::topic_name;
 use crate::run::Run;
 
 /// A Kafka request whose type, and that of its response, can be tested at run time.
-pub(crate) trait Request: protocol::Request<Response: 'static> + 'static {}
+pub(crate) trait Request: protocol::Request<Response: 'static> + Debug + 'static {}
 
-impl<R: protocol::Request<Response: 'static> + 'static> Request for R {}
+impl<R: protocol::Request<Response: 'static> + Debug + 'static> Request for R {}
 
 /// The first version of Fetch and of Produce that identifies topics by id (KIP-516).
 const TOPIC_IDS_SINCE: i16 = 13;

@@ -1,5 +1,6 @@
 //! The requests of `highwater link`.
 
+use std::fmt::Debug;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -228,7 +229,7 @@ pub(super) async fn skip(
 }
 
 /// Sends `request` to one of the brokers, which changes with time.
-async fn call<R: Request>(run: &Run, request: &R) -> Result<R::Response, ClientError> {
+async fn call<R: Request + Debug>(run: &Run, request: &R) -> Result<R::Response, ClientError> {
     let node = 1 + (exec::now().as_micros() % u128::from(run.plan.brokers)) as u8;
     let response = private_api::call(run, node, request)
         .await

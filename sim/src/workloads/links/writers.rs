@@ -178,8 +178,9 @@ impl Writer {
             .with_producer_epoch(self.producer.producer_epoch)
             .with_committed(commits);
         self.call_coordinator(3, &request, |response| response.error_code)
-            .await
-            .map(drop)
+            .await?;
+        self.pair.mark("workload.link-transaction-ended");
+        Ok(())
     }
 
     /// Gets a new epoch, which aborts the open transaction.

@@ -16,7 +16,8 @@ use super::login::{BoundPassword, Login, Recording};
 use crate::client::producer::ProduceOptions;
 use crate::client::records::{ProducerSequence, decode, encode};
 use crate::client::route::connect;
-use crate::client::wire::{Request, api_event, newest_version, only, text};
+use crate::client::sent;
+use crate::client::wire::{Request, newest_version, only, text};
 use crate::cluster::process::{SASL_PORT, sasl_host};
 use crate::exec;
 use crate::history::{ReadRecord, SentRecord};
@@ -106,7 +107,7 @@ impl Connection {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let run = &self.checker.run;
-        run.marks.add(api_event::<R>());
+        sent::kafka(&run.marks, version, request);
         let limit = run.timeouts().1;
         let revoked = self
             .password
