@@ -87,6 +87,7 @@ pub struct SimCluster {
     /// Brokers that have failed permanently.
     gone: RefCell<BTreeSet<u8>>,
     restores: Cell<u32>,
+    restored_at: Cell<Option<Duration>>,
 }
 
 impl SimCluster {
@@ -119,17 +120,24 @@ impl SimCluster {
             marks: marks.clone(),
             gone: RefCell::default(),
             restores: Cell::new(0),
+            restored_at: Cell::new(None),
         }
     }
 
     /// Forgets the old cluster. All machines are down, and one has a restored backup.
     pub fn on_restore(&self) {
         self.restores.update(|it| it + 1);
+        self.restored_at.set(Some(exec::now()));
         self.newest.take();
         self.changes.take();
         self.budget.take();
         self.corruptions.take();
         self.quorum.leader_term.set(0);
+    }
+
+    /// When a restored cluster last replaced the previous one.
+    pub fn restored_at(&self) -> Option<Duration> {
+        self.restored_at.get()
     }
 
     /// How often a restored cluster has replaced the previous one. Checkers of the brokers' state then start over.

@@ -24,6 +24,30 @@ pub enum Exemption {
     UnverifiableLog,
     /// An ISR member lacks records after a failed fsync, and has not left the ISR yet.
     FailedFsyncInIsr,
+    /// A replica counts records as fsynced that are not, and an fsync of its disk had failed before its
+    /// broker started.
+    FailedFsyncBeforeRestart,
+    /// The second batch of a producer overtook its first, which was made before the partition had
+    /// recovered from an unclean election.
+    FirstBatchOvertaken,
+    /// A restored partition does not know a producer whose last batch before the restore is only in the
+    /// tier, or was deleted.
+    ProducerNotRestored,
+    /// A wait is repeated after the operator has raised a drawn limit or segment size that is too small
+    /// for the load.
+    LimitRaised,
+    /// The wait for the clients goes on while they still read records.
+    StillReading,
+    /// A broker with a bad disk exits for that reason, before it can tell that its cluster was recovered.
+    BadDiskAtStartup,
+    /// The simulator does not see an acknowledged change of the metadata, because the broker has stopped
+    /// since, or its controller is still starting.
+    ChangeNotSeen,
+    /// A message is delivered after a later one, because the session returned to a state from before the
+    /// message was skipped.
+    SkipUndone,
+    /// The order of a bridged message is not checked, because a limit may have rejected an earlier attempt.
+    BridgedResend,
     /// A partition accepts no write, because a replica that it needs for `min.insync.replicas` has
     /// lost committed records and is still copying them.
     ReplicaCopying,
@@ -113,7 +137,8 @@ pub enum Exemption {
     /// A push link repeats a record, because a part of an unacknowledged batch was deleted before the
     /// next leader could resend it.
     LinkBatchDeleted,
-    /// A push link repeats a record, and the other cluster expires producers within seconds.
+    /// A push link repeats a record that it had sent when a request last got no response, and the other
+    /// cluster expires producers within seconds.
     LinkProducerExpired,
     /// A mirrored partition has stopped after its source may have lost records, and the two final
     /// logs do not show the difference.
@@ -133,6 +158,8 @@ impl Exemption {
             self,
             Self::AmbiguousSession
                 | Self::AmbiguousTopicId
+                | Self::BridgedResend
+                | Self::ChangeNotSeen
                 | Self::ClosedDuringFault
                 | Self::CommitNotSeen
                 | Self::CoordinatorLoading
@@ -145,6 +172,7 @@ impl Exemption {
                 | Self::LaggingRead
                 | Self::LateGroupRequest
                 | Self::LateRequest
+                | Self::LimitRaised
                 | Self::LinkBatchDeleted
                 | Self::LogStartReverted
                 | Self::QuorumDiskLost
@@ -152,7 +180,9 @@ impl Exemption {
                 | Self::ShareLocksDiscarded
                 | Self::SharedMemberGone
                 | Self::SharedRedispatch
+                | Self::SkipUndone
                 | Self::StateChanged
+                | Self::StillReading
                 | Self::UnansweredDeleteRecords
                 | Self::UnansweredShareFetch
                 | Self::WithinLease
@@ -169,6 +199,15 @@ impl Exemption {
             Self::UncleanElection => "unclean-election",
             Self::UnverifiableLog => "unverifiable-log",
             Self::FailedFsyncInIsr => "failed-fsync-in-isr",
+            Self::FailedFsyncBeforeRestart => "failed-fsync-before-restart",
+            Self::FirstBatchOvertaken => "first-batch-overtaken",
+            Self::ProducerNotRestored => "producer-not-restored",
+            Self::LimitRaised => "limit-raised",
+            Self::StillReading => "still-reading",
+            Self::BadDiskAtStartup => "bad-disk-at-startup",
+            Self::ChangeNotSeen => "change-not-seen",
+            Self::SkipUndone => "skip-undone",
+            Self::BridgedResend => "bridged-resend",
             Self::ReplicaCopying => "replica-copying",
             Self::UnansweredDeleteRecords => "unanswered-delete-records",
             Self::DeletedAgeUnknown => "deleted-age-unknown",

@@ -18,6 +18,7 @@ use crate::client::{finals, probe};
 use crate::cluster::runtime::Marks;
 use crate::cluster::{CLIENTS, FaultCounts, Node, SimCluster};
 use crate::exec::VirtualTime;
+use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::mutant::Mutant;
 use crate::plan::{MarkHit, Plan};
@@ -466,14 +467,20 @@ async fn heal(run: &Rc<Run>) -> Result<(), Failure> {
         for workload in &run.workloads {
             workload.settle(run).await?;
         }
+        let is_raised = |is_raised| run.exemptions.excuses(Exemption::LimitRaised, is_raised);
+        let rolls_before = run.marks.count("log.rolled");
         let mut probed = probe::run(run).await;
-        if probed.is_err() && raise_small_segments(run, MANY_SEGMENTS_IN_PROBE).await {
+        let rolls = (run.marks.count("log.rolled") - rolls_before) as usize;
+        if probed.as_ref().is_err_and(|failure| failure.liveness)
+            && rolls > MANY_SEGMENTS_IN_PROBE
+            && is_raised(raise_small_segments(run, MANY_SEGMENTS_IN_PROBE).await)
+        {
             converge::await_full_isr(run).await?;
             probed = probe::run(run).await;
         }
         probed?;
         let mut recovered = converge::await_full_isr(run).await;
-        if recovered.is_err() && raise_replication_limits(run, MANY_SEGMENTS).await {
+        if recovered.is_err() && is_raised(raise_replication_limits(run, MANY_SEGMENTS).await) {
             recovered = converge::await_full_isr(run).await;
         }
         recovered?;
@@ -496,7 +503,8 @@ async fn drain(run: &Rc<Run>) -> Result<(), Failure> {
     while is_busy() {
         let before = run.history.borrow().records_read;
         wait(READ_PAUSE_MAX).await;
-        if run.history.borrow().records_read == before {
+        let has_read = run.history.borrow().records_read > before;
+        if !run.exemptions.excuses(Exemption::StillReading, has_read) {
             break;
         }
     }

@@ -220,15 +220,16 @@ impl Producer {
                 {
                     return true;
                 }
-                // After an unclean election a partition accepts any first sequence number, as in Kafka.
-                // So the second batch of a new producer can overtake the first, if that went to the old leader.
+                // After an unclean election a partition accepts any first sequence number from the producers
+                // of that time. So a second batch can overtake the first, if that went to the old leader.
                 let state =
                     (self.run.cluster).partition(&partition.topic_name(), partition.partition);
                 let is_unclean = state.is_some_and(|state| state.unclean_epoch.0 > 0);
                 let is_overtaken = is_unclean
+                    && self.run.is_cut(partition, ANY_OFFSET, batch.created)
                     && batch.stamp.sequence == 0
                     && (queue.last_acked).is_some_and(|acked| acked.stamp > batch.stamp);
-                if (self.run.exemptions).excuses(Exemption::UncleanElection, is_overtaken) {
+                if (self.run.exemptions).excuses(Exemption::FirstBatchOvertaken, is_overtaken) {
                     return true;
                 }
                 let property =

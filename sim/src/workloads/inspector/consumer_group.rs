@@ -73,10 +73,10 @@ impl Inspector {
         let broker = self.any_broker();
         let response = self.call(broker, &request).await?;
         let code = only("IncrementalAlterConfigs", &response.responses)?.error_code;
-        if self.has_code("IncrementalAlterConfigs", code, &[0]) && !self.may_be_unobserved(broker) {
+        if self.has_code("IncrementalAlterConfigs", code, &[0]) {
             let state = self.run.cluster.latest_metadata();
             let is_set = state.is_some_and(|it| it.group_configs(GROUP).contains_key(SETTING));
-            self.expect(is_set, || {
+            self.expect(is_set || self.may_be_unobserved(broker), || {
                 format!("group {GROUP} has no {SETTING} after it was set to {interval_ms}")
             });
         }

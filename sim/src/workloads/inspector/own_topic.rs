@@ -24,6 +24,7 @@ use crate::client::wire::{only, text, topic};
 use crate::cluster::Status;
 use crate::cluster::process::setting;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::history::RECOVERY_TIME;
 
 const INVALID_PARTITIONS: i16 = 37;
@@ -60,9 +61,12 @@ impl Inspector {
     /// since, or it has forwarded the request to a controller that is still starting.
     pub(super) fn may_be_unobserved(&self, broker: u8) -> bool {
         let cluster = &self.run.cluster;
-        let mut nodes = cluster.nodes().iter();
-        cluster.node(broker).broker().is_none()
-            || nodes.any(|node| node.status() == Status::Starting)
+        let is_starting = |node: u8| cluster.node(node).status() == Status::Starting;
+        let is_unseen = cluster.node(broker).broker().is_none_or(|broker| {
+            let controller = broker.metadata().quorum().status().leader;
+            controller.is_some_and(|id| is_starting(id.0 as u8))
+        });
+        (self.run.exemptions).excuses(Exemption::ChangeNotSeen, is_unseen)
     }
 
     /// Returns the topic, and tries to create it if it does not exist.
@@ -107,7 +111,7 @@ impl Inspector {
         let is_added = self.has_code("CreatePartitions", code, expected) && !validate_only;
         let actual = self.current_topic().map_or(0, |one| one.partitions.len());
         let allowed = count - usize::from(!is_added)..=self.topic.requested_partitions.max(1);
-        self.expect(self.may_be_unobserved(broker) || allowed.contains(&actual), || {
+        self.expect(allowed.contains(&actual) || self.may_be_unobserved(broker), || {
             format!(
                 "topic {NAME} has {actual} partitions after CreatePartitions with count {count} \
                  and validate_only={validate_only} returned error {code}"
@@ -142,7 +146,7 @@ impl Inspector {
                 .and_then(|one| one.configs.get(SETTING).cloned());
             let actual = actual.unwrap_or_default();
             self.expect(
-                self.may_be_unobserved(broker) || self.topic.pending_values.contains(&actual),
+                self.topic.pending_values.contains(&actual) || self.may_be_unobserved(broker),
                 || format!("{SETTING} of topic {NAME} is \"{actual}\" after it was set to {value}"),
             );
             self.topic.pending_values.remove(&value);

@@ -58,6 +58,8 @@ pub(super) struct CommittedLog {
     pub failover_end: i64,
     /// The log end offset after the last clean restart or planned leader change.
     pub transfer_end: i64,
+    /// The log end offset when a request of a push link last got no response, and their number.
+    pub unanswered: (i64, u64),
     leader: Option<Leader>,
     /// The offsets of each producer's open transaction.
     open: BTreeMap<ProducerId, Vec<i64>>,
@@ -192,6 +194,10 @@ impl CommittedLog {
         let (offsets, incarnation) = (replica.offsets(), node.incarnation());
         self.start = self.start.max(offsets.start.wire());
         self.appended_end = self.appended_end.max(offsets.end.wire());
+        let unanswered = run.marks.count("link.push-outcome-unknown");
+        if replica.is_leader() && unanswered > self.unanswered.1 {
+            self.unanswered = (self.appended_end, unanswered);
+        }
         if replica.is_leader() {
             self.note_leader(run, node, replica.epoch().0);
         }

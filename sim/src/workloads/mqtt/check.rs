@@ -37,7 +37,7 @@ pub fn check(evidence: &CheckInput<'_>) -> Result<Judged, Failure> {
             continue;
         }
         order::check(history.mqtt(), session)?;
-        let first_live = delivery::check(history, session)?;
+        let first_live = delivery::check(history, evidence.exemptions, session)?;
         retained::check(history, evidence.exemptions, session, &first_live)?;
     }
     shared::check(history, evidence.exemptions)?;

@@ -316,7 +316,8 @@ impl Pushed<'_> {
                 ),
                 (
                     Exemption::LinkProducerExpired,
-                    self.pair.plan.expires_producers,
+                    self.pair.plan.expires_producers
+                        && *offset < self.log.unanswered.0.max(self.log.transfer_end),
                 ),
             ];
             if !causes

@@ -78,7 +78,7 @@ fn forwarded_qos(message: &Message) -> QoS {
 pub fn check(evidence: &CheckInput<'_>) -> Result<(), Failure> {
     check_outbound_order(evidence.history)?;
     check_inbound_durability(evidence.history, evidence.exemptions)?;
-    check_inbound_order(evidence.history)
+    check_inbound_order(evidence.history, evidence.exemptions)
 }
 
 /// Does the work of [`super::check_caught_up`] for the remote broker.
@@ -254,7 +254,7 @@ fn check_inbound_durability(history: &History, exemptions: &Exemptions) -> Resul
     Ok(())
 }
 
-fn check_inbound_order(history: &History) -> Result<(), Failure> {
+fn check_inbound_order(history: &History, exemptions: &Exemptions) -> Result<(), Failure> {
     let (mqtt, mut last) = (history.mqtt(), BTreeMap::new());
     for attempts in &mqtt.bridge.inbound {
         // The bridge continues after a dropped message. If the PUBACK is lost and the limit accepts
@@ -263,7 +263,8 @@ fn check_inbound_order(history: &History) -> Result<(), Failure> {
             mqtt.bridge.possibly_rejected.contains(index)
                 && mqtt.messages[*index].committed.is_none()
         };
-        let was_rejected = attempts.iter().any(is_rejected);
+        let was_rejected =
+            exemptions.excuses(Exemption::BridgedResend, attempts.iter().any(is_rejected));
         let attempts = attempts.iter().map(|it| &mqtt.messages[*it]);
         if was_rejected || !attempts.clone().all(|it| mqtt.is_exact(it)) {
             continue;

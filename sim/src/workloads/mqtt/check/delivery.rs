@@ -13,6 +13,7 @@ use highwater_protocol_mqtt::{QoS, topic};
 use highwater_timeline::text::joined;
 
 use crate::exec;
+use crate::exemption::{Exemption, Exemptions};
 use crate::history::{Failure, History, MQTT_TOPIC, TopicPartition};
 use crate::run::Run;
 use crate::workloads::mqtt::history::{
@@ -24,10 +25,18 @@ const ORDER: &str = "MQTT delivery order: messages arrive once and in partition 
 
 /// Checks the live deliveries of `session`. Returns, for each subscription, the position of the
 /// first delivery that was certainly made for it.
-pub fn check(history: &History, session: &Session) -> Result<Vec<usize>, Failure> {
+pub fn check(
+    history: &History,
+    exemptions: &Exemptions,
+    session: &Session,
+) -> Result<Vec<usize>, Failure> {
     let mut first_live = vec![usize::MAX; session.subscriptions.len()];
     for partition in history.mqtt().logs.keys() {
-        Reader::new(history, session, *partition).replay(&mut first_live)?;
+        let mut reader = Reader::new(history, session, *partition);
+        reader.replay(&mut first_live)?;
+        for _ in 0..reader.undone_skips {
+            exemptions.excuses(Exemption::SkipUndone, true);
+        }
     }
     Ok(first_live)
 }
@@ -96,6 +105,8 @@ struct Reader<'a> {
     received: BTreeSet<usize>,
     /// Whether each subscription certainly starts at or before `next`.
     has_started: Vec<bool>,
+    /// The uses of [`Exemption::SkipUndone`].
+    undone_skips: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -108,6 +119,7 @@ impl<'a> Reader<'a> {
             next: 0,
             previous: None,
             received: BTreeSet::new(),
+            undone_skips: 0,
             has_started: vec![false; session.subscriptions.len()],
         }
     }
@@ -193,6 +205,7 @@ impl<'a> Reader<'a> {
                 || offset < self.log.start_at(delivery.at);
             let is_restored = is_restored
                 || was_gone && earlier.any(|it| history.connections[*it].may_be_rolled_back);
+            self.undone_skips += usize::from(is_restored);
             return is_restored.then(Vec::new).ok_or((ORDER, String::new()));
         }
         let must = self.must_cover(message, delivery.connection, delivery.at);

@@ -19,6 +19,7 @@ use super::describe;
 use super::member::{Ending, Member};
 use crate::client::wire;
 use crate::exec;
+use crate::exemption::Exemption;
 use crate::workloads::groups::history::PartitionId;
 
 const API: &str = "ConsumerGroupHeartbeat";
@@ -260,7 +261,13 @@ impl Process<'_> {
         if !member.is_response_current() {
             return;
         }
-        if missed < 2 && !std::mem::take(&mut self.may_join_again) {
+        let exemptions = &member.run.exemptions;
+        if missed < 2
+            && !exemptions.excuses(
+                Exemption::LateGroupRequest,
+                std::mem::take(&mut self.may_join_again),
+            )
+        {
             return member.fail(
                 "member fencing: a member that has missed at most one response is not fenced",
                 format!("was fenced in epoch {epoch}, after missing {missed}"),

@@ -133,13 +133,15 @@ impl LogProducer {
         let (_, sent) = self.client.route.last_answered();
         let run = &self.run;
         // A restore rebuilds the producer state from the batches that it copies to the disk.
-        let is_forgotten = run.cluster.restores() > 0
+        let is_forgotten = run.cluster.restored_at() >= Some(by.created)
             && run.cluster.local_start(broker, partition) > Some(by.offset);
         if code == ResponseError::InvalidProducerEpoch.code() {
             run.marks.add("workload.old-epoch-rejected");
         } else if !is_retriable(code)
             && !run.excuses_cut(partition, by.offset, by.created)
-            && !run.exemptions.excuses(Exemption::AfterBackup, is_forgotten)
+            && !run
+                .exemptions
+                .excuses(Exemption::ProducerNotRestored, is_forgotten)
             && (code == 0 || !deposed::excuses_produce(run, broker, partition, sent))
         {
             let property =
