@@ -5,9 +5,11 @@
 
 pub(crate) mod asked;
 mod canon;
+mod clocks;
 mod commits;
 pub(crate) mod converge;
 mod counted;
+mod durable;
 mod epochs;
 mod health;
 mod isr;
@@ -75,7 +77,7 @@ pub async fn run(run: Rc<Run>) {
         metadata_history: canon::MetadataHistory::default(),
         cuts: BTreeMap::new(),
     };
-    let mut memory = new();
+    let (mut memory, mut claims) = (new(), durable::Claims::default());
     let has_bad_disks = !run.plan.preserves_durable_data();
     while run.phase.get() != Phase::Done {
         if memory.restores != run.cluster.restores() {
@@ -85,7 +87,7 @@ pub async fn run(run: Rc<Run>) {
         run.observe_logs();
         if has_bad_disks {
             run.cluster.observe_repairs();
-        } else if let Err(failure) = journal::check(&run) {
+        } else if let Err(failure) = journal::check(&run).and_then(|()| claims.check(&run)) {
             run.fail(failure);
             return;
         }
@@ -147,6 +149,7 @@ impl Checkers {
             self.lags.check(run, &truth)?;
         }
         self.unreported.check(run)?;
+        clocks::check(run)?;
         self.in_sync.check(run, &truth, &self.commits)
     }
 

@@ -38,3 +38,4 @@ pub use commit::Commit;
 pub use format::{DIR, MANIFEST};
 pub use journal::{Journal, JournalSample};
 pub use recovery::{ReplayReport, needs_replay};
+pub use replay::replay_in_place;

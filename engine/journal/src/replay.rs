@@ -9,7 +9,7 @@ use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
 use highwater_types::Knob;
 
 use crate::format::{Entry, dir_of};
-use crate::manifest::Manifest;
+use crate::manifest::{Manifest, ManifestFile};
 use crate::reader::scan;
 use crate::restore::Unrestored;
 use crate::runs::RunId;
@@ -36,6 +36,22 @@ pub(crate) struct Target {
     position: u64,
     /// Whether an entry began after the end of the file, and was skipped.
     has_gap: bool,
+}
+
+/// Writes the entries of the journal on `disk` to their files, as a startup would, but fsyncs and
+/// releases nothing. For inspecting a copy of a data directory.
+///
+/// # Errors
+/// The journal cannot be read.
+pub fn replay_in_place(disk: &Disk) -> Result<(), DiskError> {
+    let Some((_, manifest)) = ManifestFile::open(disk)? else {
+        return Ok(());
+    };
+    (0..manifest.files.len())
+        .try_fold(Replay::default(), |replay, at| {
+            replay.apply(disk, &manifest, at)
+        })
+        .map(drop)
 }
 
 impl Replay {

@@ -32,10 +32,11 @@ impl ReplicaState {
         let committed = leader_state.compute_high_watermark(own, commit_on, min_isr, lag_max, now);
         plant!("leader-commits-alone" => let committed = Some(own.counted(commit_on)));
         // Transaction markers wait for fsyncs whatever the durability.
-        let markers = &mut self.delayed_produces.markers;
+        let (markers, markers_on) = (&mut self.delayed_produces.markers, CommitOn::Fsync);
+        plant!("marker-acked-before-fsync" => let markers_on = commit_on);
         if !markers.is_empty()
             && let Some(synced) =
-                leader_state.compute_high_watermark(own, CommitOn::Fsync, min_isr, lag_max, now)
+                leader_state.compute_high_watermark(own, markers_on, min_isr, lag_max, now)
         {
             markers.complete_through(synced, &Ok(()));
         }

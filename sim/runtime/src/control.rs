@@ -26,6 +26,7 @@ pub struct Image {
 impl State {
     fn end_process(&mut self) {
         self.alive = false;
+        self.held_syncs = None;
         if let Some(image) = self.frozen.take() {
             (self.files, self.names) = (image.files, image.names);
         }
@@ -235,6 +236,31 @@ impl SimDisk {
             names: state.names.clone(),
             next_ino: state.next_ino,
         }
+    }
+
+    /// Returns a new disk with only what would survive any power loss now. Changes nothing here.
+    pub fn durable_copy(&self) -> Self {
+        let copy = Self::new(0);
+        {
+            let (state, mut to) = (self.lock(), copy.lock());
+            let files = state.files.iter();
+            to.files = files
+                .map(|(ino, file)| (*ino, file.durable_copy()))
+                .collect();
+            (to.names, to.next_ino) = (state.names.clone(), state.next_ino);
+            to.faults.write_back_permille = 0;
+        }
+        copy.power_loss_with(Tear {
+            keep_percent: 0,
+            ..Tear::default()
+        });
+        copy.reboot()
+    }
+
+    /// Until the process dies, no sync completes in `permille` of the top-level directories and
+    /// files. The same `salt` selects the same names on every disk.
+    pub fn hold_syncs(&self, permille: u32, salt: u64) {
+        self.lock().held_syncs = Some((permille, salt));
     }
 
     /// Sets what [`highwater_runtime::DiskBackend::location`] returns.

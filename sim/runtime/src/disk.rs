@@ -66,6 +66,14 @@ impl SimDisk {
         Ok(state)
     }
 
+    /// Waits for a sync of `path`.
+    async fn wait_for_sync(&self, op: DiskOp, path: &str) {
+        self.wait(op).await;
+        if self.lock().holds_sync(path) {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Waits for the simulated device latency.
     async fn wait(&self, op: DiskOp) {
         if let Some(latency) = &self.latency {
@@ -286,7 +294,7 @@ impl DiskBackend for SimDisk {
         });
         Box::pin(async move {
             let (ticket, fails) = called?;
-            disk.wait(DiskOp::SyncDir).await;
+            disk.wait_for_sync(DiskOp::SyncDir, &path).await;
             let mut state = disk.enter("sync_dir", &path)?;
             state.report("sync_dir", &path, 0, 0, !fails);
             if fails {
@@ -570,11 +578,10 @@ impl FileBackend for SimFile {
         Box::pin(async move {
             let (ticket, fails, is_full) = called?;
             let fails = fails || is_full;
-            open.disk
-                .wait(DiskOp::Sync {
-                    bytes: ticket.bytes(),
-                })
-                .await;
+            let op = DiskOp::Sync {
+                bytes: ticket.bytes(),
+            };
+            open.disk.wait_for_sync(op, &open.path).await;
             let mut guard = open.disk.enter("sync", &open.path)?;
             let state = &mut *guard;
             state.report("sync", &open.path, 0, ticket.bytes(), !fails);

@@ -74,6 +74,20 @@ impl Inode {
         &self.durable[..self.durable.len().min(self.durable_len as usize)]
     }
 
+    /// A clean file with only what survives any power loss of this one.
+    pub fn durable_copy(&self) -> Self {
+        let mut content = self.durable().to_vec();
+        content.resize(self.durable_len as usize, 0);
+        Self {
+            cache: content.clone(),
+            durable: content,
+            durable_len: self.durable_len,
+            low_len: self.durable_len,
+            links: self.links,
+            ..Self::default()
+        }
+    }
+
     /// Appends to the page cache.
     pub fn append(&mut self, part: &[u8]) {
         if part.is_empty() {

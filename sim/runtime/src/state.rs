@@ -9,7 +9,7 @@ use crate::control::Image;
 use crate::faults::{CrashPoint, DiskCounts, DiskEvent, Faults, Observer};
 use crate::inode::Inode;
 use crate::namespace::{Ino, Namespace};
-use crate::rng::{SimRng, stream};
+use crate::rng::{SimRng, chance, stream};
 
 /// The device and the page cache above it.
 pub(crate) struct State {
@@ -55,6 +55,8 @@ pub(crate) struct State {
     pub operations_left: Cell<u64>,
     /// The content to which the disk returns when the process dies.
     pub frozen: Option<Image>,
+    /// See [`crate::SimDisk::hold_syncs`].
+    pub held_syncs: Option<(u32, u64)>,
     used: Option<u64>,
     /// The number of directory syncs since [`State::collect`] last ran.
     dirs_synced: u32,
@@ -95,6 +97,7 @@ impl State {
             crash_point_reached: Cell::new(false),
             operations_left: 0.into(),
             frozen: None,
+            held_syncs: None,
             used: None,
             dirs_synced: 0,
         }
@@ -128,6 +131,13 @@ impl State {
             return Ok(());
         }
         Err(failed(op, path, "the process that opened this is dead"))
+    }
+
+    /// Whether a sync of `path` never completes.
+    pub fn holds_sync(&self, path: &str) -> bool {
+        let top = path.split('/').next().unwrap_or_default();
+        self.held_syncs
+            .is_some_and(|(permille, salt)| chance(&mut stream(salt, top), permille))
     }
 
     /// Rejects writes to a read-only disk.

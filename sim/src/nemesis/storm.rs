@@ -186,8 +186,13 @@ impl ClusterNemesis {
             Action::Outage {
                 down,
                 stagger,
+                stall,
+                stalled_permille,
                 tear,
-            } => self.outage(step, *down, *stagger, *tear).await,
+            } => {
+                let stall = (*stall, *stalled_permille);
+                self.outage(step, stall, *down, *stagger, *tear).await
+            }
             Action::Recover {
                 group,
                 crashes,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use highwater_sim_runtime::SimRng;
+use highwater_types::CLOCK_TOLERANCE_MS;
 
 use super::{Action, Fault, Plan, pick};
 
@@ -97,14 +98,19 @@ impl Plan {
         steps.map(|step| step.at).min()
     }
 
-    /// Whether the plan makes a wall clock jump.
+    /// Whether a wall clock is wrong from the start, by more than brokers tolerate.
+    pub fn starts_with_wrong_clock(&self) -> bool {
+        let is_wrong = |clock: &Clock| clock.offset_ms.unsigned_abs() > CLOCK_TOLERANCE_MS;
+        self.clocks.iter().any(is_wrong)
+    }
+
+    /// Whether the plan makes a wall clock jump, or a broker leave its own for that of the others.
     pub fn steps_clocks(&self) -> bool {
-        self.steps.iter().any(|step| {
-            let fault = match &step.action {
-                Action::Machine { fault, .. } => Some(fault),
-                _ => None,
-            };
-            matches!(fault, Some(Fault::ClockStep { .. }))
-        })
+        let mut faults = self.steps.iter().filter_map(|step| match &step.action {
+            Action::Machine { fault, .. } => Some(fault),
+            _ => None,
+        });
+        self.starts_with_wrong_clock()
+            || faults.any(|fault| matches!(fault, Fault::ClockStep { .. }))
     }
 }

@@ -270,9 +270,19 @@ impl fmt::Display for Action {
             Self::SecondCluster { from, lasts } => {
                 format!("a second cluster from a {from:?} for {}", time(lasts)).to_lowercase()
             }
-            Self::Outage { down, stagger, .. } => {
+            Self::Outage {
+                down,
+                stagger,
+                stall,
+                ..
+            } => {
                 let (down, stagger) = (time(down), time(stagger));
-                format!("power loss, down for {down}, restarted {stagger} apart")
+                let before = if stall.is_zero() {
+                    String::new()
+                } else {
+                    format!("fsyncs stall for {}, then ", time(stall))
+                };
+                format!("{before}power loss, down for {down}, restarted {stagger} apart")
             }
             Self::ColdStart { disk, ahead, .. } => starts_first("shutdown", disk, ahead),
             Self::Blackout { disk, ahead, .. } => starts_first("power loss", disk, ahead),

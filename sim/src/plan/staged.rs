@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use highwater_sim_runtime::{SimRng, chance, stream};
+use highwater_sim_runtime::{SimRng, Tear, chance, stream};
 
 use super::cluster::draw_target;
 use super::fault::draw_tear;
 use super::topic::Durability;
 use super::{
     Action, Direction, Fault, MessageFault, MessageKind, MessageRule, Peers, Plan, Target, kind,
-    pick, pick_ms,
+    one_of, pick, pick_ms,
 };
 use crate::history::TopicPartition;
 use crate::latency::{SLOW_DISK_LIMIT, VERY_SLOW_MS};
@@ -24,8 +24,9 @@ const FIRST: TopicPartition = TopicPartition {
 type Add = fn(&mut Plan, &mut SimRng);
 
 /// Each kind of staged fault: its random stream, and the share of cluster seeds in permille.
-const STAGED: [(&str, u32, Add); 5] = [
+const STAGED: [(&str, u32, Add); 6] = [
     ("staged.unclean", 120, Plan::add_unclean_election),
+    ("staged.alternating", 150, Plan::add_alternating_leaders),
     ("staged.outage", 150, Plan::add_outages),
     ("staged.lossy-leader", 80, Plan::add_lossy_leader),
     ("staged.slow-follower", 150, Plan::add_slow_follower),
@@ -40,6 +41,29 @@ impl Plan {
             if self.brokers > 1 && chance(rng, permille) {
                 add(self, rng);
             }
+        }
+        let rng = &mut stream(self.seed, "staged.held-fsyncs");
+        if chance(rng, 350) {
+            self.add_held_fsyncs(rng);
+        }
+    }
+
+    /// Adds power losses that keep nothing unsynced, each after a time in which fsyncs do not complete.
+    /// So an early acknowledgement of any kind is lost without a crash at just the right moment.
+    fn add_held_fsyncs(&mut self, rng: &mut SimRng) {
+        for _ in 0..pick(rng, 1, 3) {
+            let stall = pick_ms(rng, 150, 1_200);
+            let action = Action::Outage {
+                down: pick_ms(rng, 10, 100),
+                stagger: pick_ms(rng, 1, 200),
+                stall,
+                stalled_permille: one_of(rng, &[1_000, 500, 300]),
+                tear: Tear {
+                    keep_percent: 0,
+                    ..Tear::default()
+                },
+            };
+            self.add_step(self.draw_time(stall, rng), action);
         }
     }
 
@@ -77,6 +101,25 @@ impl Plan {
         self.add_step(at, action);
     }
 
+    /// Kills each new leader before the previous one is back, so that two replicas each write an epoch
+    /// that the other lacks (KIP-279).
+    fn add_alternating_leaders(&mut self, rng: &mut SimRng) {
+        if self.brokers < 4 {
+            return;
+        }
+        let topic = &mut self.topics[0];
+        (topic.unclean, topic.replicas, topic.min_in_sync) = (true, 2, 1);
+        let turn = 2 * self.timeouts.session + pick_ms(rng, 300, 800);
+        let at = self.draw_time(3 * turn, rng);
+        for nth in 0..3 {
+            let fault = Fault::Kill {
+                down: turn + Duration::from_millis(200),
+            };
+            let target = Target::Leader(FIRST);
+            self.add_step(at + nth * turn, Action::Machine { target, fault });
+        }
+    }
+
     /// Adds power losses of the whole cluster.
     fn add_outages(&mut self, rng: &mut SimRng) {
         if chance(rng, 300) {
@@ -86,6 +129,8 @@ impl Plan {
             let action = Action::Outage {
                 down: pick_ms(rng, 10, 1_000),
                 stagger: pick_ms(rng, 1, 1_500),
+                stall: Duration::ZERO,
+                stalled_permille: 1_000,
                 tear: draw_tear(rng),
             };
             let at = self.draw_time(Duration::ZERO, rng);

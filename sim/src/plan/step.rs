@@ -180,6 +180,13 @@ pub enum Action {
         /// The interval between broker startups.
         #[serde(default)]
         stagger: Duration,
+        /// For this long before, fsyncs do not complete. Whatever is acknowledged meanwhile without its
+        /// fsync is then lost.
+        #[serde(default)]
+        stall: Duration,
+        /// The share of the top-level directories that this affects, the same on each broker.
+        #[serde(default = "number::<1_000, _>")]
+        stalled_permille: u32,
         /// Which unsynced data survives.
         #[serde(with = "Via::<TearKeys>")]
         tear: Tear,
@@ -357,7 +364,10 @@ pub enum Origin {
 impl Action {
     /// Whether a broker without peers can have and tolerate the fault.
     pub(crate) fn fits_single_node(&self) -> bool {
-        matches!(self, Self::Machine { .. } | Self::AtMark(_)) && !self.affects_durable_data()
+        matches!(
+            self,
+            Self::Machine { .. } | Self::AtMark(_) | Self::Outage { .. }
+        ) && !self.affects_durable_data()
     }
 
     fn targets_mut(&mut self) -> Vec<&mut Target> {

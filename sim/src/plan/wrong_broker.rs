@@ -38,6 +38,13 @@ impl Plan {
                 self.add_step(at, Action::Machine { target, fault });
             }
         }
+        if let Fault::ClockStep { by_ms } = rare::step_clock(self, rng)
+            && !self.steps_clocks()
+            && self.first_rebuild_at().is_none()
+            && chance(rng, 700)
+        {
+            self.clocks[usize::from(node) - 1].offset_ms = by_ms;
+        }
     }
 
     /// Whether `topic` never has a single replica. That one would be a majority, so its broker's defaults

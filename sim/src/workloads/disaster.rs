@@ -30,8 +30,8 @@ impl WorkloadPlan for Disaster {
         }
         let has_backups = plan.remote.is_some_and(|it| it.backup_pause_max.is_some());
         let at = pick_ms(rng, 3_000, plan.safety.as_millis() as u64);
-        let action = if has_backups && chance(rng, 600) {
-            keep_restorable_clients(plan);
+        let action = if has_backups && chance(rng, 500) {
+            keep_restorable_clients(plan, &[]);
             Action::Restore {
                 target: Target::Node(pick(rng, 1, plan.brokers.into()) as u8),
             }
@@ -41,8 +41,8 @@ impl WorkloadPlan for Disaster {
                 crashes: pick(rng, 0, 2) as u32,
                 stale: false,
             }
-        } else if chance(rng, 150) {
-            keep_restorable_clients(plan);
+        } else if chance(rng, if has_backups { 600 } else { 150 }) {
+            keep_restorable_clients(plan, &["share"]);
             let target = Target::Node(pick(rng, 1, plan.brokers.into()) as u8);
             let lasts = pick_ms(rng, 200, 3_000);
             let isolation = Action::Isolate {
@@ -90,13 +90,13 @@ fn is_disaster(action: &Action) -> bool {
     matches!(action, Action::Recover { .. } | Action::Restore { .. })
 }
 
-/// Keeps the producers, the consumers and the classic group. The checks of the other clients do not allow
+/// Keeps the producers, the consumers, the classic group and `others`. The checks of the rest do not allow
 /// for metadata, sessions and transactions that return to an earlier state.
-fn keep_restorable_clients(plan: &mut Plan) {
+fn keep_restorable_clients(plan: &mut Plan, others: &[&str]) {
     let names = Vec::from_iter(plan.workloads.iter().map(|it| it.0));
     for name in names
         .into_iter()
-        .filter(|it| !["limits", "log", "remote"].contains(it))
+        .filter(|it| !["limits", "log", "remote"].contains(it) && !others.contains(it))
     {
         *plan = plan.without_workload(name).expect("the plan has it");
     }

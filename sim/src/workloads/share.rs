@@ -37,6 +37,8 @@ pub(crate) struct ShareGroup {
     members: RefCell<BTreeSet<String>>,
     partitions: RefCell<BTreeMap<TopicPartition, Model>>,
     session_count: Cell<u64>,
+    /// When a recovery of the cluster returned the group to an earlier state.
+    state_lost_at: Cell<Option<Duration>>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -73,6 +75,13 @@ impl Workload for ShareGroupPlan {
     fn start(&self, run: &Rc<Run>) {
         // The operator starts the members.
         run.spawn(SHARE_GROUP.to_owned(), operator::Operator::new(run).run());
+    }
+
+    fn on_recovery(&self, run: &Run, _: TopicPartition, _: i64, complete_until: Duration) {
+        if complete_until < crate::exec::now() {
+            let group = run.state::<ShareGroup>();
+            group.state_lost_at.set(Some(crate::exec::now()));
+        }
     }
 
     fn finish<'a>(&'a self, run: &'a Rc<Run>) -> Checked<'a> {

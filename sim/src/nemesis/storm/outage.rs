@@ -15,11 +15,27 @@ use crate::plan::{DiskChange, Step};
 const CLAIM_LIMIT: Duration = Duration::from_secs(3);
 
 impl ClusterNemesis {
-    /// Powers off all machines. After `down`, starts them at intervals of `stagger`.
-    pub(super) async fn outage(&self, step: &Step, down: Duration, stagger: Duration, tear: Tear) {
+    /// Holds `permille` of the fsyncs for `stall`, and powers off all machines. After `down`, starts them
+    /// at intervals of `stagger`.
+    pub(super) async fn outage(
+        &self,
+        step: &Step,
+        (stall, permille): (Duration, u32),
+        down: Duration,
+        stagger: Duration,
+        tear: Tear,
+    ) {
         let world = &self.run.cluster;
         self.with_all(async {
             self.inject(step, "all brokers");
+            if !stall.is_zero() {
+                let salt = exec::now().as_nanos() as u64;
+                for node in world.nodes() {
+                    node.disk().hold_syncs(permille, salt);
+                }
+                self.run.marks.add("workload.fsyncs-held");
+                exec::sleep(stall).await;
+            }
             for node in world.nodes() {
                 lose_power(&self.run, node, tear);
             }

@@ -102,9 +102,9 @@ impl ClusterNemesis {
             let mut ids = survivors.iter().map(|it| id_of(it.number()));
             ids.any(|id| state.in_sync.contains(&id) && state.is_verified(id))
         };
-        let may_lose = |key| stale && !old.partition_by_id(key).is_some_and(is_in_sync);
+        let may_lose = |key| !old.partition_by_id(key).is_some_and(is_in_sync);
         let offsets = old.topic(OFFSETS_TOPIC).map(|it| &it.partitions[..]);
-        let has_all_offsets = !stale || offsets.unwrap_or_default().iter().all(is_in_sync);
+        let has_all_offsets = offsets.unwrap_or_default().iter().all(is_in_sync);
         run.coordinator_losses
             .update(|it| it + u32::from(!has_all_offsets));
         for node in world.nodes() {
@@ -136,6 +136,7 @@ impl ClusterNemesis {
                 let kept = committed.get(key).copied().unwrap_or(Offset::ZERO);
                 match planned {
                     _ if !may_lose(*key) => {}
+                    Some(_) if !stale => {}
                     Some(partition) => run.cut(partition, Exemption::StaleSurvivors, kept.wire()),
                     None => run.unplanned_cuts.borrow_mut().push((*key, kept.0)),
                 }
@@ -197,8 +198,11 @@ impl ClusterNemesis {
             exec::wait(LIMIT, || (node.status() == Status::Starting).then_some(())).await;
             // A broker with a bad disk may fail before it can tell which cluster it belongs to.
             let has_bad_disk = self.run.cluster.has_bad_disk(node.number());
-            let is_expected =
-                |why: &str| why.contains(reason) || has_bad_disk && why.contains("cannot start");
+            let is_expected = |why: &str| {
+                let has_failed = has_bad_disk && why.contains("cannot start");
+                why.contains(reason)
+                    || (self.run.exemptions).excuses(Exemption::BadDiskAtStartup, has_failed)
+            };
             if !matches!(node.status(), Status::Ended(why) if is_expected(&why)) {
                 return Err(Failure::safety(REJECTED, status_of(node)));
             }

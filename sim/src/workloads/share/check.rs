@@ -7,7 +7,7 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 
 use super::model::{Ack, AckType, Call, Conflict, LOCKS, Ownership, Rewind};
-use super::{fail, model_of, plan_of, succeeded};
+use super::{ShareGroup, fail, model_of, plan_of, succeeded};
 use crate::client::deposed;
 use crate::exec;
 use crate::exemption::Exemption;
@@ -157,7 +157,14 @@ pub(super) fn apply_cuts(run: &Run, partition: TopicPartition) {
             .filter(|_| !may_reuse_offsets_in_epoch(run, partition))
             .map(|it| it.0),
     });
-    model_of(run, partition).cuts = cuts.collect();
+    let lost_at = run.state::<ShareGroup>().state_lost_at.get();
+    let lost_state = lost_at.map(|at| Rewind {
+        cause: Exemption::StaleSurvivors,
+        from_offset: 0,
+        skips_below: Some(0),
+        done_by: Some(at),
+    });
+    model_of(run, partition).cuts = cuts.chain(lost_state).collect();
 }
 
 /// Checks the `start` offset of `partition` in the response to a request that was `sent` then.
