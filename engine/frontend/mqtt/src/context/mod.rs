@@ -97,9 +97,10 @@ impl MqttContext {
     pub(crate) fn add_listener(&self, listener: &Listener) {
         self.has_listener.store(true, Ordering::Relaxed);
         let tls = listener.tls.as_ref();
-        let is_open = match listener.security.has_sasl() {
-            true => listener.mqtt_login.allows_anonymous,
-            false => tls.is_none_or(|tls| tls.client_auth != ClientAuth::Required),
+        let is_open = if listener.security.has_sasl() {
+            listener.mqtt_login.allows_anonymous
+        } else {
+            tls.is_none_or(|tls| tls.client_auth != ClientAuth::Required)
         };
         self.admits_anonymous.fetch_or(is_open, Ordering::Relaxed);
     }

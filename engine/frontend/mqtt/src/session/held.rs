@@ -160,9 +160,10 @@ impl Session {
     /// accepted. So none overtakes another when the cause of the rejections ends.
     pub(crate) fn retry_held(&mut self, is_due: bool) -> Vec<Reference> {
         let held = &mut self.remote.as_mut().expect("the bridge is connected").held;
-        let count = match std::mem::take(&mut held.has_progress) {
-            true => usize::MAX,
-            false => is_due.into(),
+        let count = if std::mem::take(&mut held.has_progress) {
+            usize::MAX
+        } else {
+            is_due.into()
         };
         if held.sent.values().any(|sent| sent.is_retrying) {
             return Vec::new();
