@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::MetadataState;
+use highwater_metadata::bridges::with_client_ids;
 use highwater_metadata::mapping::RULES_SETTING;
+use highwater_metadata::settings::BRIDGES_SETTING;
 use highwater_types::StateKind;
 
 use crate::history::Failure;
 use crate::run::backup::Backup;
 
-const BRIDGES_SETTING: &str = "mqtt.bridges";
 /// A restore replaces the settings with these prefixes.
 const REPLACED: [&str; 3] = ["backup.", "broker.drained", "remote.storage."];
 
@@ -44,7 +45,15 @@ fn entries(state: &MetadataState, kind: StateKind) -> BTreeMap<String, String> {
     let settings = |is_wanted: &dyn Fn(&str) -> bool| {
         let all = state.cluster_configs().iter();
         let wanted = all.filter(|(key, value)| is_wanted(key) && value.secret().is_none());
-        (wanted.map(|(key, value)| (key.clone(), value.shown().to_string()))).collect()
+        let effective = wanted.map(|(key, value)| match key.as_str() {
+            // The default client id of a bridge has the cluster id, which a restore changes.
+            BRIDGES_SETTING => (
+                key.clone(),
+                with_client_ids(value.shown(), state.cluster_id()),
+            ),
+            _ => (key.clone(), value.shown().to_string()),
+        });
+        effective.collect()
     };
     match kind {
         StateKind::TopicSettings => (state.topics())
