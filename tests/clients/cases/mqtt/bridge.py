@@ -231,7 +231,7 @@ def an_outbound_bridge_has_the_acls_and_quotas_of_its_local_user(world):
     highwater(world, "quota", "set", "user:edge", "--consume", "100kB")
     with Remote(world) as mosquitto:
         local, remote = world.subscriber("down/#"), mosquitto.client("up/#")
-        define(world, mosquitto.url, "out=up/# in=down/# local.user=edge")
+        define(world, mosquitto.url, "out=up/# in=down/# local.user=edge drop.rejected=true")
         await_connection(world)
         sent, begun = numbered("up/open", 400, size=1_000), time.monotonic()
         local.publish(Message("up/secret"), *sent)

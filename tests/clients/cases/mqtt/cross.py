@@ -14,7 +14,7 @@ from harness.mqtt.wire import Message
 from ..model import CODECS, Record
 from .kafka import ANY_PARTITION, MESSAGES, RETAINED, SESSIONS
 from .paho import Paho
-from .world import case
+from .world import STORES_UNMAPPABLE, case
 
 claim = case("cross-protocol")
 BINARY = bytes(range(256))
@@ -174,7 +174,7 @@ def the_expiry_header_is_a_deadline(world):
     equal(far.properties.get("expiry", 2**32 - 1), 2**32 - 1, "an expiry beyond 32 bits")
 
 
-@claim
+@case("cross-protocol", settings=STORES_UNMAPPABLE)
 def a_record_with_a_null_value_or_an_invalid_key_is_skipped(world):
     reader = world.subscriber("#")
     keys = (None, b"", b"a/+", b"a/#", b"\xff\xfe", b"a\0b", b"\xed\xa0\x80", b"k" * 65_536)
@@ -202,8 +202,7 @@ def the_retain_header_sets_and_clears_the_retained_message(world):
     world.kafka().send(Record(b"", b"cleared", retain), Record(None, b"null", retain),
                        Record(b"kafka", b"replaced", [*USER_HEADERS, *retain, *PROPERTY_HEADERS]),
                        Record(b"not retained", b"replaced"))
-    world.subscriber("#").expect([Message("replaced", b"kafka", 1, True, PROPERTIES | {"user": USER}),
-                                  Message("null", b"mqtt", retain=True)], ordered=False)
+    world.subscriber("#").expect([Message("replaced", b"kafka", 1, True, PROPERTIES | {"user": USER})])
 
 
 @claim

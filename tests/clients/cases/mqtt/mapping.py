@@ -13,7 +13,7 @@ from harness.mqtt.wire import Message
 from .. import confluent
 from ..model import Record
 from .kafka import MESSAGES
-from .world import case
+from .world import STORES_UNMAPPABLE, case
 
 
 def highwater(world, *arguments, code=0):
@@ -45,7 +45,7 @@ def expect(client, messages):
     equal(*(sorted(some, key=lambda one: one.topic) for some in (got, messages)), f"messages of {client.client_id}")
 
 
-@case("mapping", settings=("mqtt.mapping.rules=a/b/# -> inner, a/# -> outer",))
+@case("mapping", settings=("mqtt.mapping.rules=a/b/# -> inner, a/# -> outer", *STORES_UNMAPPABLE))
 def the_first_matching_rule_chooses_the_topic_and_its_levels_the_partition(world):
     highwater(world, "topic", "create", "devices", "--partitions", "8")
     highwater(world, "map", "set", "dev/+/#", "devices", "--hash", "2")
@@ -66,7 +66,7 @@ def the_first_matching_rule_chooses_the_topic_and_its_levels_the_partition(world
     expect(reader, from_kafka("a/d", "more"))
 
 
-@case("mapping", faults=True)
+@case("mapping", faults=True, settings=STORES_UNMAPPABLE)
 def changes_of_the_rules_lose_no_message_and_replay_no_history(world):
     produce(world, "moved", "a/history")
     live, publisher = world.subscriber("a/#"), world.connect()

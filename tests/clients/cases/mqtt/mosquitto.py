@@ -13,7 +13,7 @@ from harness.ports import reserve_port
 
 from ..external import program
 from ..model import Record
-from .world import case
+from .world import STORES_UNMAPPABLE, case
 
 claim = case("mosquitto")
 VERSIONS = ("mqttv31", "mqttv311", "mqttv5")
@@ -95,7 +95,7 @@ def sub_prints_a_binary_kafka_record(world):
         equal(sub.stdout.readline().decode(), f"from/kafka trace:7 {bytes(range(256)).hex()}|256\n", "output")
 
 
-@case("mosquitto", nodes=(1,))
+@case("mosquitto", nodes=(1,), settings=STORES_UNMAPPABLE)
 def no_kafka_record_disconnects_a_stored_shared_or_new_sub(world):
     texts = [b"a\nb", (0x01020304).to_bytes(4, "big"), *(one.encode() for one in "\t\x7f\x85\ufdd0\uffff\U0001fffe")]
     retain = [("mqtt.retain", b"1")]
@@ -196,4 +196,4 @@ def bridge(world, version):
 
 
 for one in ("mqttv31", "mqttv311", "mqttv50"):
-    case("mosquitto", name=f"an_{one}_bridge_forwards_both_ways_without_a_loop")(partial(bridge, version=one))
+    case("mosquitto", name=f"an_{one}_bridge_forwards_both_ways_without_a_loop", settings=STORES_UNMAPPABLE)(partial(bridge, version=one))

@@ -14,7 +14,7 @@ from ..model import Record
 from .cross import by_topic, keyed, now_ms
 from .interruptions import EVERY, FAILOVER, KILL, ONE_COORDINATOR, RECONNECT, RESTART, across, lead_everything
 from .kafka import ANY_PARTITION, MESSAGES, SESSIONS
-from .world import case
+from .world import STORES_UNMAPPABLE, case
 
 claim = case("sessions")
 with_processes = case("sessions", nodes=(3,), settings=ONE_COORDINATOR, processes=True)
@@ -278,7 +278,7 @@ def sessions_with_narrow_filters_catch_up_while_messages_arrive(world):
         client.expect([one for one in sent if one.topic in (topics[number], "all")])
 
 
-@claim
+@case("sessions", settings=STORES_UNMAPPABLE)
 def kafka_records_of_old_and_new_partitions_reach_an_offline_session(world):
     """rabbitmq-server#12705: an expiry header that is invalid or out of range does not stop the session."""
     kafka = world.kafka()

@@ -86,6 +86,10 @@ class World:
         return Kafka(",".join(broker.bootstrap for broker in self.brokers if broker.is_alive()))
 
 
+# For the cases in which subscribers must skip a Kafka record that `mqtt.messages` rejects by default.
+STORES_UNMAPPABLE = ("mqtt.reject.unmappable.records=false",)
+
+
 def run(function, count, settings, options, launcher):
     # The broker has an MQTT hub on each core, so every machine runs a case on two cores.
     cores = sorted(os.sched_getaffinity(0))
