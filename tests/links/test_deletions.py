@@ -41,9 +41,14 @@ def test_a_mirror_keeps_old_records_until_its_promotion_and_loses_a_deleted_grou
     kafka.allow("GROUP", "*", "DESCRIBE")
     kafka.create_topic("orders", 1)
     produce_days(kafka.bootstrap, "orders", 4000)
-    for group in ("billing", "restarted"):
+
+    def commit(group):
+        """The error of a partition, such as a coordinator that is still loading, raises nothing."""
         offsets = ck.ConsumerGroupTopicPartitions(group, [ck.TopicPartition("orders", 0, 100)])
         await_all(kafka.admin.alter_consumer_group_offsets([offsets]))
+        return offset_of(kafka.admin, group) == 100
+
+    eventually(lambda: commit("billing") and commit("restarted"), "the offsets at the source", 60)
     cluster = launcher.cluster(1, AUTHORIZER | {"log.retention.check.interval.ms": 500, "log.initial.task.delay.ms": 0}).start()
     admin = admin_of(cluster.bootstrap)
 
