@@ -231,7 +231,10 @@ impl Cluster {
 
     fn decide_isr(&mut self, index: usize, reached: &mut BTreeSet<Case>) {
         let sent = self.in_flight.remove(index);
-        match self.controller.alter_isr(&sent.request) {
+        let epoch = sent.request.partition_epoch;
+        let has_copies =
+            (self.in_flight.iter()).any(|other| other.request.partition_epoch == epoch);
+        match self.controller.alter_isr(&sent.request, has_copies) {
             Ok(()) => {}
             Err(AlterIsrError::Ineligible) => {
                 reached.insert(Case::IneligibleReplica);

@@ -97,7 +97,9 @@ impl Controller {
         );
     }
 
-    pub fn alter_isr(&mut self, request: &AlterIsr) -> Result<(), AlterIsrError> {
+    /// The controller outdates every rejected request. Here it does so only if the request `has_copies` on
+    /// their way, because the partition epoch would otherwise grow without bound.
+    pub fn alter_isr(&mut self, request: &AlterIsr, has_copies: bool) -> Result<(), AlterIsrError> {
         let change = IsrChange {
             topic: TOPIC,
             partition: 0,
@@ -107,7 +109,7 @@ impl Controller {
         };
         let sender = request.sender;
         let decided = self.decide(|state, context| state.alter_isr(sender, &change, context));
-        if decided == Err(AlterIsrError::Ineligible) {
+        if decided == Err(AlterIsrError::Ineligible) && has_copies {
             self.commit(self.state.outdate_isr_change(&change));
         }
         self.commit(decided?);
