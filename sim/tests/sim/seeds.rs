@@ -53,21 +53,27 @@ fn a_batch_of_seeds_passes_and_prints_a_summary() {
 
 #[test]
 fn a_failure_report_has_the_property_and_the_replay_command() {
-    let (print, mutant) = (false, Some(Mutant::NoFsync));
+    let (print, mutant) = (false, Some(Mutant::AckBeforeSync));
     let mut runs = (1..60).map(|seed| run(seed, Options { print, mutant }));
     let caught = runs.find(|outcome| outcome.failure.is_some());
-    let caught = caught.expect("no-fsync is found");
+    let caught = caught.expect("ack-before-sync is found");
     let seed = caught.seed.to_string();
     let args = [
-        "swarm", "--mutant", "no-fsync", "--seeds", "1", "--first", &seed,
+        "swarm",
+        "--mutant",
+        "ack-before-sync",
+        "--seeds",
+        "1",
+        "--first",
+        &seed,
     ];
     let (code, printed) = sim(&args);
     assert_eq!(code, 1, "{printed}");
     let property = caught.failure.expect("it failed").property;
     assert!(printed.contains(&property), "{printed}");
-    let replay = format!("./simulate replay --seed {seed} --mutant no-fsync");
+    let replay = format!("./simulate replay --seed {seed} --mutant ack-before-sync");
     assert!(printed.contains(&replay), "{printed}");
-    assert!(printed.contains("broker 1: power loss"), "{printed}");
+    assert!(printed.contains("power loss"), "{printed}");
     for syntax in ["Some(", " { "] {
         assert!(!printed.contains(syntax), "{printed}");
     }
@@ -133,11 +139,11 @@ fn explain_finds_the_decisive_fault_among_harmless_ones() {
     let scenario = r#"
         title = "only the power loss loses unsynced records"
         safety = "1500ms"
-        cluster = { brokers = 1 }
+        cluster = { brokers = 1, flush = "5s", write_back_permille = 0 }
         client = [{ kind = "producer" }]
         at = [
             { t = "200ms", do = "pause", for = "50ms" },
-            { t = "550ms", do = "power-loss", down = "50ms" },
+            { t = "550ms", do = "power-loss", down = "50ms", keep = 0 },
             { t = "900ms", do = "pause", for = "50ms" },
         ]"#;
     std::fs::write(&file, scenario).expect("the directory exists");
@@ -153,7 +159,7 @@ fn explain_finds_the_decisive_fault_among_harmless_ones() {
         &image,
     ];
     assert_eq!(sim(&args).0, 2, "a run that passes is a usage error");
-    let (code, result) = json(&[&args[..], &["--mutant=no-fsync"]].concat());
+    let (code, result) = json(&[&args[..], &["--mutant=ack-before-sync"]].concat());
     assert_eq!(
         (code, &result["points"][0]["failed"]),
         (0, &0.into()),

@@ -78,12 +78,13 @@ pub(crate) async fn await_settled(run: &Run) -> Result<(), Failure> {
         return Err(Failure::liveness(property, what).about(subject));
     }
     loop {
-        let compacted_before = compacted_count(run);
+        let (compacted_before, first_before) = (compacted_count(run), uncompacted(run));
         let Some(what) = exec::wait(LIMIT + cleaning_time(run), || uncompacted(run)).await else {
             return Ok(());
         };
-        // With a small offset map, a replica needs many passes to reach the end of its log.
-        if compacted_count(run) <= compacted_before {
+        // With a small offset map, a replica needs many passes to reach the end of its log. Further
+        // passes then remove the tombstones.
+        if compacted_count(run) <= compacted_before && first_before.as_ref() == Some(&what) {
             let property = "compaction progress: obsolete records are removed from sealed segments";
             return Err(Failure::liveness(property, what));
         }
