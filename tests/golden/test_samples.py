@@ -82,7 +82,7 @@ class Reader:
             self.check_records(topic["name"], len(topic["partitions"]))
 
     def check_records(self, topic, partition_count):
-        everything, committed = self.consume(topic), self.consume(topic, "--committed")
+        everything, committed = self.consume(topic, "--uncommitted"), self.consume(topic, "--committed")
         for index in range(partition_count):
             name = f"{topic}:{index}"
             log, got = self.contents.partitions[name], [one for one in everything if one["partition"] == index]

@@ -181,7 +181,7 @@ fn compaction_transactions_and_retained_messages_continue_after_a_restore() {
     let mut producer = TxnProducer::init(&new.addr, "q", "t");
     producer.send(0, "z");
     assert_eq!(producer.end(true), 0);
-    assert_eq!(consume(&new, "t"), "abxyz");
+    assert_eq!(consume(&new, "t --uncommitted"), "abxyz");
     eventually("the marker", || consume(&new, "t --committed") == "abxz");
     produce(&new, "c -K =", "b=3");
     eventually("compaction", || consume(&new, "c") == "23");

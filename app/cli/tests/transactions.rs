@@ -102,7 +102,11 @@ fn committed_skips_aborted_records_and_ends_at_the_last_stable_offset() {
     let fixture = Fixture::start(&[]);
     let open = interleave(&fixture);
     let consume = |more: &str| fixture.stdout(&format!("consume t -e -f %v, {more}"));
-    assert_eq!(consume("--offset start"), "a1,x1,a2,x2,x3,open,plain,");
+    assert_eq!(
+        consume("--offset start --uncommitted"),
+        "a1,x1,a2,x2,x3,open,plain,"
+    );
+    assert_eq!(consume("--offset start"), "a1,a2,x3,");
     assert_eq!(consume("--offset start --committed"), "a1,a2,x3,");
     assert_eq!(consume("-p 0 --offset 4 --committed"), "x3,");
     assert_eq!(consume("-p 0 --offset 9 --committed"), "");
@@ -118,7 +122,7 @@ fn a_count_before_the_end_counts_records_and_not_offsets() {
     let fixture = Fixture::start(&[]);
     let _open = interleave(&fixture);
     let consume = |more: &str| fixture.stdout(&format!("consume t -e -f %v, {more}"));
-    assert_eq!(consume("--offset -4"), "x2,x3,open,plain,");
+    assert_eq!(consume("--offset -4 --uncommitted"), "x2,x3,open,plain,");
     assert_eq!(consume("--offset -1 --committed"), "x3,");
     assert_eq!(consume("--offset -2 --committed"), "a2,x3,");
     assert_eq!(consume("--offset -99 --committed"), "a1,a2,x3,");

@@ -31,7 +31,7 @@ Examples:
   highwater consume greetings --offset -10 -e           the last 10 of each partition, then stop
   highwater consume orders --since 1h                   the last hour, then wait for more
   highwater consume orders --offset start -o jsonl -e   one JSON object per line
-  highwater consume orders --offset start --committed   skip aborted transactions
+  highwater consume orders --uncommitted                also aborted and open transactions
   highwater consume orders -g audit --offset start -e   what group audit has not read yet
   highwater consume jobs --share workers -n 1           take one record from a queue
   highwater consume orders --offset @2026-11-30T10:00 -f '%D %p/%o %k: %v\\n'
@@ -68,7 +68,7 @@ pub struct ConsumeArgs {
     group: Option<String>,
     /// Join this share group: divide the records among its members, and accept each one.
     #[arg(long, value_name = "GROUP", value_parser = NonEmptyStringValueParser::new())]
-    #[arg(conflicts_with_all = ["group", "partitions", "offset", "from_beginning", "committed"])]
+    #[arg(conflicts_with_all = ["group", "partitions", "offset", "from_beginning", "committed", "uncommitted"])]
     share: Option<String>,
     /// Output format.
     #[arg(short, long, default_value = "lines", value_parser = StyleParser)]
@@ -83,10 +83,13 @@ pub struct ConsumeArgs {
     /// Exit on reaching the end offsets as of the start of the command.
     #[arg(short, long)]
     exit: bool,
-    /// Read with isolation.level=read_committed: skip aborted records, and treat the start of the
-    /// oldest open transaction (the last stable offset) as the end of a partition.
-    #[arg(long)]
+    /// Read with isolation.level=read_committed, which is the default: skip aborted records, and treat
+    /// the start of the oldest open transaction (the last stable offset) as the end of a partition.
+    #[arg(long, conflicts_with = "uncommitted")]
     committed: bool,
+    /// Also print the records of aborted and open transactions.
+    #[arg(long)]
+    uncommitted: bool,
     /// Record format: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %T timestamp
     /// in milliseconds, %D date, %K key length, %V value length.
     #[arg(short, long)]
@@ -112,7 +115,9 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
         .or(args.since)
         .unwrap_or(StartPosition::Named(default));
     let format = args.format.as_deref().map(Format::parse).transpose()?;
-    let (isolation, end) = if args.committed {
+    // A share group has its own isolation level.
+    let is_committed = !args.uncommitted && args.share.is_none();
+    let (isolation, end) = if is_committed {
         (Isolation::ReadCommitted, OffsetSpec::LastStable)
     } else {
         (Isolation::ReadUncommitted, OffsetSpec::End)
@@ -124,7 +129,7 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
         args.partitions.clone()
     };
     let ends = reader.offsets(&wanted, end)?;
-    if args.committed && args.exit {
+    if is_committed && args.exit {
         report_open_transactions(&mut reader, args.topic.name(), &wanted)?;
     }
     let sink = Sink::new(args.output, format, args.topic.name());

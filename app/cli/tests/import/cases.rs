@@ -212,7 +212,11 @@ fn assert_served(case: &KafkaCase, addr: &str) {
         }
         all.sort();
         committed.sort();
-        assert_eq!(consume(addr, topic, "%p %o", &[]), all, "{topic}");
+        assert_eq!(
+            consume(addr, topic, "%p %o", &["--uncommitted"]),
+            all,
+            "{topic}"
+        );
         if committed != all {
             eventually("the abort of open transactions", || {
                 let preparing = ["txn", "list", "--state", "PrepareAbort", "-o", "json", "-b"];
