@@ -289,6 +289,12 @@ impl Frontend for MqttFrontend {
                 takeover::handle_list(&this.ctx.broker, &this.missed_claims, from.node, &request)
             },
         );
+        handlers.add(
+            &self,
+            async |this, _, request: peer::IsCertificateRevoked| {
+                Ok(crate::store::revoked::handle(&this.ctx.security, request).await)
+            },
+        );
         handlers.add(&self, async |this, from, peer::ReportServing(end)| {
             this.store
                 .serving

@@ -145,6 +145,19 @@ fn a_connection_with_a_revoked_certificate_leaves_no_will_before_all_brokers_hav
     });
 }
 
+#[test]
+fn one_broker_that_does_not_trust_a_certificate_discards_no_will() {
+    on(3, async |world| {
+        let (mut observer, ids) = (world.observer().await, ["a", "b", "c", "d", "e", "f"]);
+        world.has_crl[1].store(true, Ordering::Relaxed);
+        for client_id in ids {
+            drop(connect(world, CERTIFICATE_PORT, "alice", client_id, 0).await);
+        }
+        world.pass(5).await;
+        assert_eq!(observer.sorted().await, ids);
+    });
+}
+
 /// A token of `alice` that does not expire, signed by [`TOKEN_KEY`].
 const TOKEN: &str = "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJhbGljZSIsImV4cCI6OTk5OTk5OTk5OTl9.\
     vVZURWrodOVQ7EpXHOIWaxNtWetOzA27CwcX0KacfCXP3N9Eopprr3rAvGCwT3AI_amS7laeSecLhyEtRoyfDQ";

@@ -179,6 +179,14 @@ pub(super) fn queued() -> Vec<Vec<Sample>> {
         exchange(HasQueuedTopic(partition), [true]),
         exchange(ListMissedClaims { admitted, fenced }, [None, Some(vec![3])]),
         exchange(ReportServing(end), [()]),
+        exchange(
+            IsCertificateRevoked {
+                listener: "S".into(),
+                trusted_by: vec![[1; 16]],
+                revoked_by: vec![[2; 16]],
+            },
+            [true],
+        ),
         exchange(adopt, [SessionResponse::Fenced]),
         exchange(append, [AppendOutcome::Committed]),
     ]

@@ -109,6 +109,16 @@ message! {
 
     /// Reports that the sender has served its clients after `__mqtt_retained` had reached this offset.
     key 221, version 1: ReportServing(pub Offset) -> ();
+
+    /// Asks whether the receiver's certificate files revoke the chain of a will's client.
+    key 222, version 1: IsCertificateRevoked {
+        /// The name of the listener that has verified the chain.
+        pub listener: std::sync::Arc<str>,
+        /// As in [`highwater_runtime::ChainIds`].
+        pub trusted_by: Vec<[u8; 16]>,
+        /// Likewise.
+        pub revoked_by: Vec<[u8; 16]>,
+    } -> bool;
 }
 
 encoded! {

@@ -15,6 +15,7 @@ pub(crate) mod internal_topics;
 pub(crate) mod missed_claims;
 pub(crate) mod presence;
 pub(crate) mod readmission;
+pub(crate) mod revoked;
 mod rounds;
 mod serving;
 mod superseded;

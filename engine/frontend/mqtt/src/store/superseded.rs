@@ -26,14 +26,20 @@ pub(super) struct Candidate<'a> {
     pub(super) from: Offset,
 }
 
-/// Returns the session keys of the superseded `candidates`, whose names all map to `source`. A will
-/// whose retained message cannot be read in time is not among them.
+/// The result of [`find`].
+pub(super) struct Verdicts {
+    pub(super) superseded: BTreeSet<SessionKey>,
+    /// The wills whose retained message could not be read in time.
+    pub(super) undecided: BTreeSet<SessionKey>,
+}
+
+/// Decides which of the `candidates`, whose names all map to `source`, are superseded.
 pub(super) async fn find(
     router: &Router,
     source: TopicIdPartition,
     candidates: &[Candidate<'_>],
-) -> BTreeSet<SessionKey> {
-    let (runtime, mut found) = (router.broker().runtime(), BTreeSet::new());
+) -> Verdicts {
+    let (runtime, mut superseded, mut decided) = (router.broker().runtime(), BTreeSet::new(), 0);
     let search = async {
         for chunk in candidates.chunks(LOOKUPS_MAX) {
             while await_copy(router, source, chunk[0].name).await.is_none() {
@@ -42,13 +48,18 @@ pub(super) async fn find(
             let lookups = chunk
                 .iter()
                 .map(|it| Box::pin(look_up(router, it)) as LocalBoxFuture<'_, _>);
-            found.extend(join_all(lookups.collect()).await.into_iter().flatten());
+            superseded.extend(join_all(lookups.collect()).await.into_iter().flatten());
+            decided += chunk.len();
         }
     };
     if timeout(runtime, LOOKUP_TIMEOUT, search).await.is_none() {
         runtime.mark("mqtt.will-lookup-failed");
     }
-    found
+    let undecided = candidates[decided..].iter().map(|will| will.key.clone());
+    Verdicts {
+        superseded,
+        undecided: undecided.collect(),
+    }
 }
 
 /// Waits until the retained messages reflect all that is committed in `source`.

@@ -101,7 +101,7 @@ impl WillPublisher {
         let (mut groups, mut missing) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for (key, will) in wills {
             let (target, (user, will)) = match decode_will(&will.message) {
-                Ok(will) if !is_allowed(security, key, &will).await => {
+                Ok(will) if !is_allowed((broker, security), key, &will).await => {
                     (Some(NO_PARTITION), Default::default())
                 }
                 Ok(StoredWill {
@@ -149,13 +149,14 @@ impl WillPublisher {
 
 /// Whether the credentials of the client of `will` are not revoked, and its user may publish it.
 /// Audits a denial.
-async fn is_allowed(security: &Security, key: &SessionKey, will: &StoredWill) -> bool {
+async fn is_allowed(
+    (broker, security): (&Arc<Broker>, &Security),
+    key: &SessionKey,
+    will: &StoredWill,
+) -> bool {
     let who = security.identity(&will.user, will.host);
     let topic = &*will.message.topic;
-    if (security.revocations())
-        .is_stored_login_revoked(&will.user, &will.login)
-        .await
-    {
+    if super::revoked::is_revoked((broker, security), will).await {
         let resource = (ResourceType::MqttTopic.name(), topic);
         let reason = || "the credential with which this will was set is revoked".to_owned();
         security
@@ -170,7 +171,7 @@ async fn is_allowed(security: &Security, key: &SessionKey, will: &StoredWill) ->
 }
 
 /// Moves the superseded wills among `groups` to [`NO_PARTITION`], and returns their number. Those
-/// for `busy` targets are checked when it is their turn.
+/// for `busy` targets are checked when it is their turn. Undecided ones lose their target, and so wait.
 async fn drop_superseded(
     broker: &Arc<Broker>,
     wills: &[(SessionKey, Will)],
@@ -180,6 +181,7 @@ async fn drop_superseded(
     let lost = wills.iter().filter(|(_, will)| will.can_be_superseded);
     let ends: BTreeMap<_, _> = lost.map(|(id, will)| (id, will.retained_end)).collect();
     let (router, mut dropped) = (Router::shared(Arc::clone(broker)), Vec::new());
+    let mut waiting = Vec::new();
     for (target, wills) in groups.iter_mut() {
         let Some(target) = target.filter(|it| !busy.contains(it)) else {
             continue;
@@ -193,8 +195,10 @@ async fn drop_superseded(
         });
         let candidates: Vec<_> = candidates.collect();
         let found = superseded::find(&router, target, &candidates).await;
-        dropped.extend(wills.extract_if(.., |(key, ..)| found.contains(*key)));
+        dropped.extend(wills.extract_if(.., |(key, ..)| found.superseded.contains(*key)));
+        waiting.extend(wills.extract_if(.., |(key, ..)| found.undecided.contains(*key)));
     }
+    groups.entry(None).or_default().extend(waiting);
     let count = dropped.len();
     groups
         .entry(Some(NO_PARTITION))
