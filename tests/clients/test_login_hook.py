@@ -28,7 +28,7 @@ from .cases.security.mqtt_logins import BAD_LOGIN, paho
 from .cases.security.world import World
 
 pytestmark = pytest.mark.highwater_only
-GUIDE = Path(__file__).parents[2] / "docs/operators/login-hook.md"
+GUIDE = Path(__file__).parents[2] / "docs/operators/security.md"
 DEVICE, PASSWORD, TOKEN = "sensor-17", "päss of the device", "Bearer token-of-the-broker"
 UNAVAILABLE = 0x88
 

@@ -22,7 +22,7 @@ NOT_AUTHORIZED = 0x87
 MODE, DROP, ANONYMOUS = {"mqtt.acl.mode": "mosquitto"}, {"mqtt.drop.denied.publishes": "true"}, {"mqtt.allow.anonymous": "true"}
 # `Client.expect` needs the markers.
 COMMON = "\npattern $marker/#\nuser hub\ntopic #\n"
-# The rule in docs/operators/security.md.
+# The rule in docs/operators/security-reference.md.
 COMMON_NAME = r"RULE:^(?:.*[^\\],)?CN=([^,\\]+)(?:,.*)?$/$1/"
 
 
