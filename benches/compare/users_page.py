@@ -55,6 +55,43 @@ These figures are not part of the [runs](#runs), and are from earlier commits. T
 In this test, clients refresh metadata every 500 ms and time out after 1.5 s, and brokers have `replica.lag.time.max.ms=2000`. With librdkafka's defaults, a producer
 waits up to a minute for a paused broker. With the broker's default, a one-way partition can delay acknowledgements for 10 s."""
 
+# Update these by hand too. Delete the memory cards once results.json has their rows of `device_writes`.
+FEATURE_RESULTS = """\
+These figures are not part of the [runs](#runs) either, and are from earlier commits. See the [method](../contributors/benchmarking.md#separate-benchmarks) for links and tiering.
+The CPU model is recorded only for links.
+
+**A [link](links.md) copies a backlog, beside MirrorMaker 2** (`benches/links --mb 1500 --tuned`, single runs on two cores of an AMD EPYC)
+
+| direction | round trip | MB/s: link | MirrorMaker | CPU s/GB: link | MirrorMaker | MiB: link | MirrorMaker |
+|---|--:|--:|--:|--:|--:|--:|--:|
+| pull | 0 ms | 237 | 86 | 4.6 | 17.6 | 50 | 2059 |
+| pull | 30 ms | 380 | 116 | 1.9 | 13.7 | 48 | 1317 |
+| push | 0 ms | 254 | 119 | 3.4 | 12.1 | 36 | 1360 |
+| push | 30 ms | 203 | 127 | 3.0 | 11.8 | 34 | 1256 |
+
+With its default batches and buffers, MirrorMaker copies 53 MB/s from Kafka and 22 MB/s to it at 30 ms. Its memory is that of its default heap limit of 2 GiB, and a smaller heap was not tried.
+
+**A sequential cold read from [tiered storage](../operators/tiered-storage.md), beside a download of the same objects** (`benches/tiering`, two cores)
+
+| data | network | cold read, MB/s of objects | `curl` | ratio |
+|---|---|---|---|---|
+| random bytes | 20 ms, 100 MB/s for each connection | 110 | 87 | 1.26 |
+| JSON logs, compressed 8:1 | the same | 34 | 45 | 0.75 |
+| random bytes | loopback | 416 | 937 | 0.44 |
+| JSON logs | loopback | 47 | 417 | 0.11 |
+
+On loopback the CPU is the limit, at about 400 MB/s of records. Tiering raised the p99 of a producer at 20 MB/s from 14.2 to 17.0 ms.
+
+**The [import of Kafka's files](migration.md#import-kafkas-data)** converts 280 to 370 MB per CPU second (`benches/import`).
+
+**Flash wear with the [settings for memory cards](../operators/memory-cards.md)**, extrapolated from five minutes, and without the compressed copy of each full segment
+
+| ten QoS 0 messages of 150 bytes a second, on ext4 | written in a day |
+|---|---|
+| with these settings | 0.47 GB |
+| also with `lazytime` | 0.30 GB |
+| without `lazytime`, and every message is retained | 0.85 GB |"""
+
 CAUSES = """\
 - **Producing with default settings.** Only Highwater waits for the disk, and it writes small batches twice. Three brokers on one disk therefore write every byte six times.
 - **Producing compressed batches.** Highwater writes the uncompressed records and packs them later, while Kafka stores only the batch. Writing less would need [another record format](../adr/0029-packed-segments.md).
@@ -194,6 +231,9 @@ def page(result):
         "",
         "## Failover and scale",
         SEPARATE_RESULTS,
+        "",
+        "## Links, tiering, import and memory cards",
+        FEATURE_RESULTS,
         "",
         "## Why Highwater is slower",
         CAUSES,
