@@ -77,7 +77,7 @@ const BROKER_PREFIXES: &[(&str, Reason)] = &[
     ("sasl.server.callback.", NO_JAAS),
     (
         "ssl.",
-        "TLS 1.2 and 1.3 are served from PEM files: see docs/operators/listeners.md",
+        "TLS 1.2 and 1.3 are served from PEM files: see docs/operators/security.md",
     ),
     ("zookeeper.", NO_ZOOKEEPER),
 ];

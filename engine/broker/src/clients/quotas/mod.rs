@@ -1,4 +1,4 @@
-//! Enforces client quotas and limits by address, for all front ends. See `docs/operators/quotas.md`.
+//! Enforces client quotas and limits by address, for all front ends. See `docs/operators/limits.md`.
 //!
 //! ```text
 //!  connection --> Throttle --> ClientQuotas --> Buckets --> TokenBucket

@@ -1,4 +1,4 @@
-//! One record of the audit log. The fields are specified in `docs/operators/audit.md`.
+//! One record of the audit log. The fields are in `docs/operators/security-reference.md`.
 
 use std::fmt;
 

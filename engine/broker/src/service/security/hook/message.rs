@@ -1,5 +1,5 @@
 //! The request and the response of the login hook, and the rules for the principal that it names.
-//! Specified in `docs/operators/login-hook.md`.
+//! Specified in `docs/operators/security-reference.md`.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
