@@ -133,6 +133,8 @@ pub(super) struct Cursor {
     complete_ms: Option<i64>,
     /// Whether the partition has yet to reach the source's end for the first time.
     is_first_copy: bool,
+    /// Whether a request has failed, or this leader has begun, since `complete_ms`.
+    was_interrupted: bool,
 }
 
 impl Cursor {
@@ -161,6 +163,7 @@ impl Cursor {
             last_record: (Offset::ZERO, None),
             is_compared: false,
             omitted_since: None,
+            was_interrupted: true,
         };
         if cursor.progress.is_none() && cursor.end() > Offset::ZERO {
             cursor.stop(PullStop::HasOwnRecords);
@@ -260,6 +263,7 @@ impl Cursor {
     pub(super) fn revalidate(&mut self) {
         (self.phase, self.pending, self.source) = (Phase::Validate, None, None);
         (self.is_compared, self.omitted_since) = (false, None);
+        self.was_interrupted = true;
     }
 
     /// The next request; `None` without a leader, and while a store or an append must come first.
@@ -480,8 +484,9 @@ impl Cursor {
         }
         if let Some(contact) = tracking.compaction {
             // Deleted offsets take all earlier records with them.
+            let is_steady_copy = self.is_first_copy && !self.was_interrupted;
             let is_late = from > progress.counted_end
-                && (self.complete_ms).is_some_and(|ms| contact.is_late(ms, self.is_first_copy));
+                && (self.complete_ms).is_some_and(|ms| contact.is_late(ms, is_steady_copy));
             plant!("mirror-keeps-deleted-keys" => let is_late = false);
             if has_gaps && is_late {
                 self.stop(PullStop::MissedTombstones);
@@ -490,7 +495,7 @@ impl Cursor {
             // During the first copy only an outage counts, because a slow copy would otherwise never end.
             let is_current = end >= source.last_stable || self.is_first_copy && !is_late;
             if is_current || self.complete_ms.is_none() {
-                self.complete_ms = Some(contact.now_ms);
+                (self.complete_ms, self.was_interrupted) = (Some(contact.now_ms), false);
                 progress.complete_ms = Some(contact.time_to_store(progress.complete_ms));
             }
         }

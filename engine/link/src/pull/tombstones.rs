@@ -6,7 +6,7 @@
 /// The stored time is renewed at most this often.
 const STORE_INTERVAL_MS_MIN: u64 = 10_000;
 
-/// During the first copy, a shorter pause is no outage. It may be that between any two responses.
+/// During the first copy, a shorter pause without a failure is no outage. It may be that between any two responses.
 const OUTAGE_MS_MIN: u64 = 60_000;
 
 /// A response of the source for a compacted topic.
@@ -19,9 +19,10 @@ pub(super) struct Contact {
 }
 
 impl Contact {
-    /// Whether a tombstone that was written after `complete_ms` may be gone.
-    pub(super) fn is_late(self, complete_ms: i64, is_first_copy: bool) -> bool {
-        let least_ms = if is_first_copy { OUTAGE_MS_MIN } else { 0 };
+    /// Whether a tombstone that was written after `complete_ms` may be gone. `is_steady_copy` says that
+    /// this is the first copy, and no request has failed since then.
+    pub(super) fn is_late(self, complete_ms: i64, is_steady_copy: bool) -> bool {
+        let least_ms = if is_steady_copy { OUTAGE_MS_MIN } else { 0 };
         self.now_ms > complete_ms.saturating_add_unsigned(self.retention_ms.max(least_ms))
     }
 
