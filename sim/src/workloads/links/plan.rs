@@ -367,6 +367,14 @@ impl WorkloadPlan for LinksPlan {
             plan.settings
                 .insert("testing.memory.kind.bytes", "65536".to_owned());
         }
+        // The only replica would forget its log start offset, which is outside the fault model. The checks of
+        // MQTT messages compare the mirror with what the source serves.
+        if links.options.mqtt && links.is_pull() && other_of(plan).brokers == 1 {
+            other_of(plan).steps.retain(|step| match &step.action {
+                Action::Machine { fault, .. } => !matches!(fault, Fault::UnreadableFiles { .. }),
+                _ => true,
+            });
+        }
         // Presence would add a topic that no client writes.
         plan.settings.remove("mqtt.presence.enable");
         other_of(plan).settings.remove("mqtt.presence.enable");

@@ -361,8 +361,13 @@ impl Model {
         let mut later_acks = self.acked_on.range(moment.version + 1..);
         let is_saved = later_acks.any(|(_, connection)| *connection == moment.connection);
         let may_repeat = match earlier.form.qos {
-            // The snapshot can still have the scan for retained messages as pending.
-            QoS::AtMostOnce => property == RETAINED,
+            // The snapshot can still have the scan for retained messages as pending. That of a raised
+            // QoS precedes the messages that were queued with QoS 0.
+            QoS::AtMostOnce => {
+                let requested = self.versions[moment.version].map(|it| it.options.qos);
+                property == RETAINED
+                    || requested > Some(QoS::AtMostOnce) && got.form.qos > QoS::AtMostOnce
+            }
             QoS::AtLeastOnce => true,
             QoS::ExactlyOnce => false,
         };

@@ -210,7 +210,7 @@ pub(super) fn passed(
         let cut = model
             .cuts
             .iter()
-            .rfind(|it| offset >= it.from_offset)
+            .rfind(|it| offset >= it.from_offset && it.cause == Exemption::LogRolledBack)
             .copied();
         let since = cut.and_then(|it| it.done_by).filter(|_| is_lasting(offset));
         let may_be_lost =
