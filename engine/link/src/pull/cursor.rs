@@ -133,7 +133,7 @@ pub(super) struct Cursor {
     complete_ms: Option<i64>,
     /// Whether the partition has yet to reach the source's end for the first time.
     is_first_copy: bool,
-    /// Whether a request has failed, or this leader has begun, since `complete_ms`.
+    /// Whether a request has failed or a leader has changed since `complete_ms`.
     was_interrupted: bool,
 }
 
@@ -483,8 +483,8 @@ impl Cursor {
             end = span.offsets.end;
         }
         if let Some(contact) = tracking.compaction {
-            // Deleted offsets take all earlier records with them.
             let is_steady_copy = self.is_first_copy && !self.was_interrupted;
+            // Deleted offsets take all earlier records with them.
             let is_late = from > progress.counted_end
                 && (self.complete_ms).is_some_and(|ms| contact.is_late(ms, is_steady_copy));
             plant!("mirror-keeps-deleted-keys" => let is_late = false);
@@ -596,6 +596,10 @@ impl Cursor {
 
     #[track_caller]
     fn check(&self) {
+        assert!(
+            self.was_interrupted || self.complete_ms.is_some(),
+            "an uninterrupted copy has no start time"
+        );
         let (end, fetched_end) = (self.end(), self.fetched_end);
         assert!(
             end <= fetched_end,

@@ -6,7 +6,8 @@
 /// The stored time is renewed at most this often.
 const STORE_INTERVAL_MS_MIN: u64 = 10_000;
 
-/// During the first copy, a shorter pause without a failure is no outage. It may be that between any two responses.
+/// During the first copy, a shorter pause is an outage only if a request has failed: on a slow link, two
+/// responses can be this far apart.
 const OUTAGE_MS_MIN: u64 = 60_000;
 
 /// A response of the source for a compacted topic.

@@ -361,8 +361,8 @@ impl Model {
         let mut later_acks = self.acked_on.range(moment.version + 1..);
         let is_saved = later_acks.any(|(_, connection)| *connection == moment.connection);
         let may_repeat = match earlier.form.qos {
-            // The snapshot can still have the scan for retained messages as pending. That of a raised
-            // QoS precedes the messages that were queued with QoS 0.
+            // The snapshot can still have the scan for retained messages as pending. If a SUBSCRIBE raises
+            // the QoS, the session is saved before the messages that were queued with QoS 0 are sent.
             QoS::AtMostOnce => {
                 let requested = self.versions[moment.version].map(|it| it.options.qos);
                 property == RETAINED

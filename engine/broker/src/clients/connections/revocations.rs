@@ -52,7 +52,7 @@ impl Revocations {
     }
 
     /// Call this once at startup, after the first attempt to load the JWKS. Until then,
-    /// [`Self::is_stored_login_revoked`] waits for logins with a token or a certificate.
+    /// [`Self::is_stored_login_revoked`] waits for logins with a token.
     pub fn finish_loading(&self, certificate_check: CertificateCheck) {
         self.certificate_check.get_or_init(|| certificate_check);
         self.loaded.set(());
@@ -75,10 +75,10 @@ impl Revocations {
         }
     }
 
-    /// Whether any credential of the `login` of `user` is revoked.
+    /// Whether the password or the token of the `login` of `user` is revoked. For its certificate, see
+    /// [`Self::is_stored_chain_revoked`].
     pub async fn is_stored_login_revoked(&self, user: &str, login: &StoredLogin) -> bool {
-        let needs_files = login.token_key.is_some() || login.certificate.is_some();
-        if needs_files {
+        if login.token_key.is_some() {
             self.loaded.wait().await;
         }
         let metadata = &self.ctx.metadata;
@@ -92,8 +92,13 @@ impl Revocations {
         login.deletion_count.is_some_and(is_deleted)
             || login.password.is_some_and(is_changed)
             || login.token_key.is_some_and(|key| self.is_key_revoked(key))
-            || (login.certificate.as_ref())
-                .is_some_and(|(listener, chain)| self.is_chain_revoked(listener, chain))
+    }
+
+    /// Whether this broker's files revoke `chain`, which any broker's `listener` has verified. Waits for
+    /// [`Self::finish_loading`].
+    pub async fn is_stored_chain_revoked(&self, listener: &str, chain: &ChainIds) -> bool {
+        self.loaded.wait().await;
+        self.is_chain_revoked(listener, chain)
     }
 
     /// Whether `who` has presented a certificate that is revoked. The TLS layer closes its connection.

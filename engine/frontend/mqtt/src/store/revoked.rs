@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use highwater_broker::access::Router;
-use highwater_broker::{Broker, Security, StoredLogin};
+use highwater_broker::{Broker, Security};
 use highwater_runtime::task::{LocalBoxFuture, join_all};
 use highwater_runtime::{ChainIds, interval};
 use highwater_types::ClusterLevel;
@@ -12,28 +12,21 @@ use highwater_types::ClusterLevel;
 use super::format::StoredWill;
 use crate::peer::IsCertificateRevoked;
 
-/// See the module's documentation.
+/// Whether `will` must be discarded. Asks the other brokers only about a certificate that is revoked here.
 pub(super) async fn is_revoked(
     (broker, security): (&Arc<Broker>, &Security),
     will: &StoredWill,
 ) -> bool {
     let revocations = security.revocations();
-    if !(revocations.is_stored_login_revoked(&will.user, &will.login)).await {
-        return false;
+    if (revocations.is_stored_login_revoked(&will.user, &will.login)).await {
+        return true;
     }
-    let others = StoredLogin {
-        certificate: None,
-        ..will.login.clone()
-    };
     let Some((listener, chain)) = &will.login.certificate else {
-        return true;
+        return false;
     };
-    if broker.level() < ClusterLevel::CHANGED_USERS
-        || revocations
-            .is_stored_login_revoked(&will.user, &others)
-            .await
-    {
-        return true;
+    let is_revoked_here = revocations.is_stored_chain_revoked(listener, chain).await;
+    if !is_revoked_here || broker.level() < ClusterLevel::CHANGED_USERS {
+        return is_revoked_here;
     }
     let request = IsCertificateRevoked {
         listener: Arc::clone(listener),
@@ -63,9 +56,6 @@ pub(crate) async fn handle(security: &Security, request: IsCertificateRevoked) -
         trusted_by: request.trusted_by,
         revoked_by: request.revoked_by,
     };
-    let login = StoredLogin {
-        certificate: Some((request.listener, Arc::new(chain))),
-        ..StoredLogin::default()
-    };
-    (security.revocations().is_stored_login_revoked("", &login)).await
+    let revocations = security.revocations();
+    (revocations.is_stored_chain_revoked(&request.listener, &chain)).await
 }
