@@ -13,7 +13,7 @@ use highwater_client::kafka::{Acks, ProducePipeline};
 use highwater_client::load::batch;
 use highwater_client::login::Login;
 
-use crate::consumer::ReadBack;
+use crate::fetcher::ReadBack;
 use crate::topic::{Topic, set_configs};
 use crate::{LoadError, Report, Target, Usage};
 

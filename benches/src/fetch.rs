@@ -1,19 +1,20 @@
 //! The consumer workloads: one Fetch request in flight per connection, as in Kafka's consumer.
 
-use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use highwater_client::kafka::{FetchLimits, OffsetSpec};
-use highwater_client::load::{Histogram, Phase};
+use highwater_client::load::{
+    Amount, Consumer, Fetcher, Histogram, Offsets, Phase, Records, Tally, batch,
+};
 
 use crate::arguments::{Span, TlsArguments};
-use crate::consumer::{Consumer, LIMITS, check_crc};
+use crate::fetcher::{LIMITS, Request, check_crc};
 use crate::produce::{ProduceArguments, Producers};
-use crate::topic::{Offsets, Topic, admin};
-use crate::transport::{self, Tls};
+use crate::topic::{Topic, admin};
+use crate::transport::{self, Connection, Tls};
 use crate::window::{Worker, measure, watch};
-use crate::{LoadError, Report, Target};
+use crate::{LoadError, Report, Target, wire};
 
 #[derive(clap::Args, Debug)]
 pub struct FetchArguments {
@@ -156,27 +157,28 @@ impl Consumers<'_> {
         }
         let worker = |thread| -> Worker<'_> {
             Box::new(move |phase| {
-                let latencies = RefCell::default();
                 let own = (thread..self.count).step_by(threads);
                 let own = own.flat_map(|number| self.assignments(number));
-                transport::run_all(
-                    own.map(|(leader, it)| self.fetch(leader, it, phase, &latencies)),
-                )?;
-                Ok(latencies.into_inner())
+                let own = own.map(|(leader, consumer)| self.consume(leader, consumer, phase));
+                Ok(Tally::sum(&transport::run_all(own)?).latency)
             })
         };
         Ok((0..threads.min(self.count)).map(worker).collect())
     }
 
     /// Returns the partitions of consumer `number`, grouped by leader.
-    fn assignments(&self, number: usize) -> impl Iterator<Item = (SocketAddr, Consumer)> {
+    fn assignments(&self, number: usize) -> impl Iterator<Item = (SocketAddr, Consumer<'_>)> {
         self.topic.leaders.iter().filter_map(move |(leader, led)| {
             let is_own = |index: &&i32| !self.divide || **index as usize % self.count == number;
             let own = led.iter().filter(is_own);
-            Some((
-                *leader,
-                self.consumer(own.map(|it| (*it, self.first_offset(number, *it))))?,
-            ))
+            let mut consumer = Consumer {
+                positions: own
+                    .map(|it| (*it, self.first_offset(number, *it)))
+                    .collect(),
+                ends: self.until.as_ref(),
+                restarts: self.again.then_some(self.from),
+            };
+            consumer.has_more().then_some((*leader, consumer))
         })
     }
 
@@ -191,58 +193,65 @@ impl Consumers<'_> {
         }
     }
 
-    /// Returns a consumer of those `positions` that are still to be read, if there are any.
-    fn consumer(&self, positions: impl Iterator<Item = (i32, i64)>) -> Option<Consumer> {
-        let left = positions.filter(|(index, at)| self.again || !self.is_at_end(*index, *at));
-        let left: Vec<_> = left.collect();
+    async fn consume(
+        &self,
+        leader: SocketAddr,
+        consumer: Consumer<'_>,
+        phase: &Phase,
+    ) -> Result<Tally, LoadError> {
         let limits = FetchLimits {
             min_bytes: self.limits.min_bytes,
             max_bytes: self.limits.max_bytes,
             partition_max_bytes: self.limits.partition_max_bytes,
             ..LIMITS
         };
-        (!left.is_empty()).then(|| Consumer::new(&self.topic.metadata, left, limits))
+        let mut fetcher = TimedFetcher {
+            connection: Connection::open(leader, self.tls.as_ref()).await?,
+            request: Request::new(&self.topic.metadata, limits),
+            phase,
+            latency: Histogram::default(),
+        };
+        let measure = |records: Records<'_>| self.measure(records.wire);
+        let tally = consumer
+            .run(&mut fetcher, phase, |_| false, measure)
+            .await?;
+        let latency = fetcher.latency;
+        Ok(Tally { latency, ..tally })
     }
 
-    fn is_at_end(&self, partition: i32, offset: i64) -> bool {
-        matches!(&self.until, Some(until) if offset >= until[&partition])
+    /// Counts all that the broker has sent: also records after the end, and truncated batches' bytes.
+    fn measure(&self, wire: &[u8]) -> Result<Amount, LoadError> {
+        if self.check {
+            batch::batches(wire).try_for_each(check_crc)?;
+        }
+        Ok(Amount {
+            record_count: batch::batches(wire).map(|batch| batch.count()).sum(),
+            bytes: wire.len() as u64,
+        })
     }
+}
+
+/// Fetches on the thread's event loop, and records the latency of each request.
+struct TimedFetcher<'a> {
+    connection: Connection,
+    request: Request,
+    phase: &'a Phase,
+    latency: Histogram,
+}
+
+impl Fetcher for TimedFetcher<'_> {
+    type Error = LoadError;
 
     async fn fetch(
-        &self,
-        leader: SocketAddr,
-        mut consumer: Consumer,
-        phase: &Phase,
-        latencies: &RefCell<Histogram>,
+        &mut self,
+        positions: &Offsets,
+        see: impl FnMut(i32, &[u8]) -> Result<(), LoadError>,
     ) -> Result<(), LoadError> {
-        let (mut reader, mut writer) = transport::connect(leader, self.tls.as_ref())
-            .await
-            .map_err(LoadError::io("connect"))?;
-        let mut response = Vec::new();
-        while !phase.is_stopped() {
-            let request = consumer.request();
-            let sent = Instant::now();
-            let written = writer.write_all(request).await;
-            written.map_err(LoadError::io("send a fetch"))?;
-            reader.receive(&mut response).await?;
-            phase.record_latency(sent, &mut latencies.borrow_mut());
-            let mut records = 0;
-            let bytes = consumer.advance(&response, |batch| {
-                records += batch.count();
-                if self.check { check_crc(batch) } else { Ok(()) }
-            })?;
-            phase.count(records, bytes);
-            let is_at_end = |(index, at): &(i32, &mut i64)| self.is_at_end(*index, **at);
-            if self.again {
-                for (index, at) in consumer.positions().filter(is_at_end) {
-                    *at = self.from[&index];
-                }
-            } else if consumer.positions().any(|it| is_at_end(&it)) {
-                let rest = self.consumer(consumer.positions().map(|(index, at)| (index, *at)));
-                let Some(rest) = rest else { break };
-                consumer = rest;
-            }
-        }
-        Ok(())
+        let request = self.request.frame(positions);
+        let sent = Instant::now();
+        self.connection.send(request).await?;
+        let response = self.connection.receive().await?;
+        self.phase.record_latency(sent, &mut self.latency);
+        wire::read_fetched(response, see)
     }
 }

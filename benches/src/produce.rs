@@ -1,20 +1,18 @@
 //! The producer workload: each connection keeps a fixed number of requests in flight.
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use highwater_client::load::{Histogram, Phase};
-use tokio::sync::Semaphore;
+use highwater_client::load::{Amount, Offsets, Phase, Producer, Schedule, Sender, Tally};
 
 use crate::arguments::{Acks, Span, TlsArguments};
 use crate::codec::Codec;
 use crate::payload::{Payload, Values};
-use crate::producer::{Producer, Request};
-use crate::topic::{self, Offsets, Topic};
-use crate::transport::{self, Reader, Tls, Writer};
+use crate::produce_request::{Assigner, Request};
+use crate::topic::{self, Topic};
+use crate::transport::{self, Connection, Tls};
 use crate::window::{Worker, measure};
 use crate::{LoadError, Report, Target, wire};
 
@@ -96,6 +94,12 @@ impl<'a> Producers<'a> {
             let what = "connections, threads and requests in flight must be at least 1";
             return Err(LoadError::Usage(what.to_owned()));
         }
+        if load
+            .mb_per_second
+            .is_some_and(|mb| mb.is_nan() || mb <= 0.0)
+        {
+            return Err(LoadError::Usage("the rate must be above 0".to_owned()));
+        }
         let Target { bootstrap, topic } = &load.target;
         if let Some(partitions) = load.partitions {
             let names = std::slice::from_ref(topic);
@@ -123,174 +127,136 @@ impl<'a> Producers<'a> {
         let load = self.load;
         let worker = |thread| -> Worker<'_> {
             Box::new(move |phase| {
-                let latencies = RefCell::default();
                 let own = (thread..load.connections).step_by(load.threads);
-                let own = own.map(|number| Connection {
-                    load,
-                    shared: self,
-                    phase,
-                    latencies: &latencies,
-                    number,
-                });
-                transport::run_all(own.map(Connection::run))?;
-                Ok(latencies.into_inner())
+                let tallies = transport::run_all(own.map(|number| self.produce(number, phase)))?;
+                Ok(Tally::sum(&tallies).latency)
             })
         };
         (0..load.threads.min(load.connections))
             .map(worker)
             .collect()
     }
+
+    /// Runs connection `number`.
+    async fn produce(&self, number: usize, phase: &Phase) -> Result<Tally, LoadError> {
+        let mut sender = self.connect(number).await?;
+        let amounts = sender.requests.iter().map(|(_, amount)| amount.bytes);
+        let request_bytes = amounts.sum::<u64>() as f64 / sender.requests.len() as f64;
+        let mb_per_second = self.load.mb_per_second.unwrap_or(f64::INFINITY);
+        let producer = Producer {
+            // The requests of all connections are due at the same times.
+            schedule: Schedule {
+                index: 0,
+                count: self.load.connections as u64,
+                rate: mb_per_second * 1e6 / request_bytes,
+            },
+            origin: Instant::now(),
+            message_count: u64::MAX,
+        };
+        let is_enough = |_| self.budget.load(Ordering::Relaxed) <= 0;
+        producer.run(&mut sender, phase, is_enough).await
+    }
+
+    async fn connect(&self, number: usize) -> Result<RequestSender<'_>, LoadError> {
+        let load = self.load;
+        let (leader, own) = self.share(number);
+        let mut assigner = Assigner::new(&own);
+        if load.idempotent {
+            // This blocks, but the thread's other connections are not yet sending either.
+            assigner.enable_idempotence(leader)?;
+        }
+        let batch_count = load.keyed.unwrap_or(1).clamp(1, own.len());
+        let connection = Connection::open(leader, self.tls.as_ref()).await?;
+        let encode = |payload: &Payload| {
+            let request = Request::new(
+                &load.target.topic,
+                load.acks.into(),
+                &payload.batch,
+                batch_count,
+            );
+            let amount = Amount {
+                record_count: payload.records * batch_count as u64,
+                bytes: payload.value_bytes * batch_count as u64,
+            };
+            (request, amount)
+        };
+        // Connections send different batches if there are enough.
+        let payloads = self.payloads.iter().skip(number % self.payloads.len());
+        Ok(RequestSender {
+            shared: self,
+            connection,
+            assigner,
+            requests: payloads.step_by(load.connections).map(encode).collect(),
+            batch_count: batch_count as u64,
+        })
+    }
+
+    /// Returns the partitions of connection `number`: at least one, all with the same leader. Given
+    /// enough connections, every leader has its own and each partition belongs to one of them.
+    fn share(&self, number: usize) -> (SocketAddr, Vec<i32>) {
+        let leaders = &self.topic.leaders;
+        let (leader, led) = &leaders[number % leaders.len()];
+        // Connections are assigned to leaders by connection number modulo the leader count.
+        let connections = (number % leaders.len()..self.load.connections).step_by(leaders.len());
+        let stride = connections.len().clamp(1, led.len());
+        let at = number / leaders.len() % stride;
+        (*leader, led[at..].iter().copied().step_by(stride).collect())
+    }
 }
 
-/// Flow control state shared by the sending and receiving halves of a connection.
-struct Flow<'a> {
-    /// Requests that may still be sent.
-    permits: Semaphore,
-    /// One permit per outstanding response, plus a final one that signals the end.
-    open: Semaphore,
-    /// The in-flight requests with their send times, in order.
-    sent: RefCell<VecDeque<(Instant, &'a Payload)>>,
-    /// Copies of the payload in each request.
+/// Sends encoded requests in turn. Each is one message, whose number is its correlation id.
+struct RequestSender<'a> {
+    shared: &'a Producers<'a>,
+    connection: Connection,
+    assigner: Assigner,
+    requests: Vec<(Request, Amount)>,
+    /// The batches in each request.
     batch_count: u64,
 }
 
-struct Connection<'a> {
-    load: &'a ProduceArguments,
-    shared: &'a Producers<'a>,
-    phase: &'a Phase,
-    latencies: &'a RefCell<Histogram>,
-    number: usize,
-}
+impl Sender for RequestSender<'_> {
+    type Error = LoadError;
 
-impl<'a> Connection<'a> {
-    /// Returns this connection's partitions: at least one, all with the same leader. Given enough
-    /// connections, every leader has its own and each partition belongs to one of them.
-    fn share(&self) -> (SocketAddr, Vec<i32>) {
-        let leaders = &self.shared.topic.leaders;
-        let (leader, led) = &leaders[self.number % leaders.len()];
-        // Connections are assigned to leaders by connection number modulo the leader count.
-        let connections =
-            (self.number % leaders.len()..self.load.connections).step_by(leaders.len());
-        let stride = connections.len().clamp(1, led.len());
-        let at = self.number / leaders.len() % stride;
-        (*leader, led[at..].iter().copied().step_by(stride).collect())
+    /// tokio's timers have steps of 1 ms.
+    const HAS_COARSE_TIMER: bool = true;
+
+    fn batch_messages_max(&self) -> u64 {
+        1
     }
 
-    async fn run(self) -> Result<(), LoadError> {
-        let load = self.load;
-        let (leader, own) = self.share();
-        let mut producer = Producer::new(&own);
-        if load.idempotent {
-            // This blocks, but the thread's other connections are not yet sending either.
-            producer.enable_idempotence(leader)?;
-        }
-        let batch_count = load.keyed.unwrap_or(1).clamp(1, own.len());
-        let (reader, writer) = transport::connect(leader, self.shared.tls.as_ref())
-            .await
-            .map_err(LoadError::io("connect"))?;
-        // Connections send different batches if there are enough.
-        let payloads = &self.shared.payloads;
-        let payloads = payloads.iter().skip(self.number % payloads.len());
-        let request =
-            |batch| Request::new(&load.target.topic, load.acks.into(), batch, batch_count);
-        let requests = payloads
-            .step_by(load.connections)
-            .map(|payload| (request(&payload.batch), payload));
-        let requests: Vec<_> = requests.collect();
-        let flow = Flow {
-            permits: Semaphore::new(load.in_flight),
-            open: Semaphore::new(0),
-            sent: RefCell::new(VecDeque::with_capacity(load.in_flight)),
-            batch_count: batch_count as u64,
-        };
-        let send = self.send(writer, producer, requests, &flow);
-        if load.acks == Acks::None {
-            return send.await.map(drop);
-        }
-        let receive = self.receive(reader, &flow);
-        // The writer is dropped, which closes its half, only after the last response.
-        tokio::try_join!(send, receive).map(drop)
+    fn window(&self) -> usize {
+        self.shared.load.in_flight
     }
 
-    async fn send(
-        &self,
-        mut writer: Writer,
-        mut producer: Producer,
-        mut requests: Vec<(Request, &'a Payload)>,
-        flow: &Flow<'a>,
-    ) -> Result<Writer, LoadError> {
-        let mut next_at = tokio::time::Instant::now();
-        for number in 0.. {
-            let at = number % requests.len();
-            let (request, payload) = &mut requests[at];
-            let value_bytes = payload.value_bytes * flow.batch_count;
-            if let Some(rate) = self.load.mb_per_second.map(|mb| mb * 1e6) {
-                tokio::time::sleep_until(next_at).await;
-                let connections = self.load.connections as f64;
-                next_at += Duration::from_secs_f64(value_bytes as f64 * connections / rate);
-            }
-            if self.load.acks != Acks::None {
-                flow.permits
-                    .acquire()
-                    .await
-                    .expect("the semaphore is never closed")
-                    .forget();
-            }
-            let budget = &self.shared.budget;
-            let left = budget.fetch_sub(value_bytes as i64, Ordering::Relaxed);
-            if left <= 0 || self.phase.is_stopped() {
-                break;
-            }
-            producer.assign(request, payload.records);
-            if self.load.acks != Acks::None {
-                flow.sent.borrow_mut().push_back((Instant::now(), *payload));
-                flow.open.add_permits(1);
-            }
-            writer
-                .write_all(&request.frame)
-                .await
-                .map_err(LoadError::io("send a batch"))?;
-            if self.load.acks == Acks::None {
-                self.phase
-                    .count(payload.records * flow.batch_count, value_bytes);
-            }
-        }
-        // A permit without an entry in `sent` signals to the receiver that no responses remain.
-        flow.open.add_permits(1);
-        Ok(writer)
+    fn is_acknowledged(&self) -> bool {
+        self.shared.load.acks != Acks::None
     }
 
-    async fn receive(&self, mut reader: Reader, flow: &Flow<'a>) -> Result<(), LoadError> {
-        let mut answer = Vec::new();
-        for expected in 0.. {
-            flow.open
-                .acquire()
-                .await
-                .expect("the semaphore is never closed")
-                .forget();
-            if flow.sent.borrow().is_empty() {
-                break;
-            }
-            reader.receive(&mut answer).await?;
-            if wire::read_produced(&answer)? != expected {
-                return Err(LoadError::Malformed {
-                    during: "produce, response order",
-                    at: 0,
-                });
-            }
-            let (at, payload) = flow
-                .sent
-                .borrow_mut()
-                .pop_front()
-                .expect("a response follows a request");
-            self.phase
-                .record_latency(at, &mut self.latencies.borrow_mut());
-            self.phase.count(
-                payload.records * flow.batch_count,
-                payload.value_bytes * flow.batch_count,
-            );
-            flow.permits.add_permits(1);
+    async fn send(&mut self, messages: Range<u64>, _: Schedule) -> Result<Amount, LoadError> {
+        let at = messages.start as usize % self.requests.len();
+        let (request, amount) = &mut self.requests[at];
+        let budget = &self.shared.budget;
+        budget.fetch_sub(amount.bytes.cast_signed(), Ordering::Relaxed);
+        self.assigner
+            .assign(request, amount.record_count / self.batch_count);
+        self.connection.send(&request.frame).await?;
+        Ok(*amount)
+    }
+
+    async fn wait(&mut self, end: u64) -> Result<(), LoadError> {
+        if !self.is_acknowledged() {
+            return Ok(());
+        }
+        if wire::read_produced(self.connection.receive().await?)? != (end - 1) as i32 {
+            return Err(LoadError::Malformed {
+                during: "produce, response order",
+                at: 0,
+            });
         }
         Ok(())
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        tokio::time::sleep(duration).await;
     }
 }

@@ -1,12 +1,12 @@
 //! The topic of a workload, and the `create-topics` workload.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use highwater_client::kafka::{
     self, Client, ClientError, Cluster, ClusterLookup, ConfigResource, OffsetSpec, TopicLookup,
 };
+use highwater_client::load::Offsets;
 use highwater_client::login::Login;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
@@ -15,9 +15,6 @@ use crate::client::{SILENCE_LIMIT, connect, resolve};
 use crate::{LoadError, Report, Target};
 
 const TOPIC_EXISTS: i16 = 36;
-
-/// An offset for each partition.
-pub type Offsets = BTreeMap<i32, i64>;
 
 /// A topic whose partitions all have a leader.
 pub struct Topic {

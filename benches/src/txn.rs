@@ -6,11 +6,11 @@ mod producer;
 use std::time::Instant;
 
 use bytes::Bytes;
-use highwater_client::load::{Histogram, Phase};
+use highwater_client::load::{Histogram, Offsets, Phase};
 
 use crate::arguments::Span;
-use crate::consumer::ReadBack;
-use crate::topic::{Offsets, Topic, set_configs};
+use crate::fetcher::ReadBack;
+use crate::topic::{Topic, set_configs};
 use crate::window::watch;
 use crate::{LoadError, Report, Target};
 use producer::Producer;

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use bytes::Bytes;
-use highwater_client::load::batch;
+use highwater_client::load::{Consumer, Offsets, Records, batch, run_blocking};
 
 use super::{AwaitAck, Plan, Receiver, Sender};
 use crate::arguments::{Acks, Span};
 use crate::client::FrameConnection;
-use crate::consumer::{Consumer, LIMITS};
-use crate::producer::{Producer, Request};
-use crate::topic::{Offsets, Topic};
+use crate::fetcher::{self, BlockingFetcher, LIMITS};
+use crate::produce_request::{Assigner, Request};
+use crate::topic::Topic;
 use crate::{LoadError, Report, Target, wire};
 
 #[derive(clap::Args, Debug)]
@@ -48,7 +48,7 @@ pub fn run(load: &E2eArguments) -> Result<Report, LoadError> {
     };
     let mut sender = KafkaSender::connect(&plan, &topic, None, load.acks)?;
     if load.idempotent {
-        sender.producer.enable_idempotence(topic.leader(0))?;
+        sender.assigner.enable_idempotence(topic.leader(0))?;
     }
     let mut receiver = KafkaReceiver::connect(&plan, &topic, ends)?;
     super::run(&plan, &mut sender, &mut receiver)
@@ -57,7 +57,7 @@ pub fn run(load: &E2eArguments) -> Result<Report, LoadError> {
 /// Sends one message in each request, to the partitions in turn.
 pub struct KafkaSender {
     client: FrameConnection,
-    producer: Producer,
+    assigner: Assigner,
     key: Option<Bytes>,
     request: Request,
 }
@@ -75,7 +75,7 @@ impl KafkaSender {
         let batch = batch::encode([(key.clone(), vec![0; plan.record_bytes].into())]);
         Ok(Self {
             client: FrameConnection::connect(*leader)?,
-            producer: Producer::new(partitions),
+            assigner: Assigner::new(partitions),
             key,
             request: Request::new(name, acks.into(), &batch.freeze(), plan.copies as usize),
         })
@@ -88,7 +88,7 @@ impl Sender for KafkaSender {
         for (_, previous) in self.request.partitions_mut() {
             previous.copy_from_slice(&batch);
         }
-        self.producer.assign(&mut self.request, 1);
+        self.assigner.assign(&mut self.request, 1);
     }
 
     fn send(&mut self) -> Result<(), LoadError> {
@@ -106,19 +106,22 @@ impl Sender for KafkaSender {
 
 /// Long-polls all partitions.
 pub struct KafkaReceiver {
-    client: FrameConnection,
-    consumer: Consumer,
-    response: Vec<u8>,
+    fetcher: BlockingFetcher,
+    consumer: Consumer<'static>,
     copies: u64,
 }
 
 impl KafkaReceiver {
     /// Connects to the topic's only leader.
     pub fn connect(plan: &Plan<'_>, topic: &Topic, from: Offsets) -> Result<Self, LoadError> {
+        let request = fetcher::Request::new(&topic.metadata, LIMITS);
         Ok(Self {
-            client: FrameConnection::connect(only_leader(topic)?.0)?,
-            consumer: Consumer::new(&topic.metadata, from.into_iter().collect(), LIMITS),
-            response: Vec::new(),
+            fetcher: BlockingFetcher::connect(only_leader(topic)?.0, request)?,
+            consumer: Consumer {
+                positions: from,
+                ends: None,
+                restarts: None,
+            },
             copies: plan.copies,
         })
     }
@@ -130,14 +133,14 @@ impl Receiver for KafkaReceiver {
     }
 
     fn receive(&mut self, see: &mut dyn FnMut(Instant, &[u8])) -> Result<(), LoadError> {
-        self.client.send(self.consumer.request())?;
-        self.client.receive(&mut self.response)?;
-        let now = Instant::now();
-        self.consumer.advance(&self.response, |batch| {
-            batch.records().for_each(|record| see(now, record.value));
+        let mut arrival = None;
+        let see_values = |fetched: Records<'_>| {
+            let arrival = *arrival.get_or_insert_with(Instant::now);
+            let records = batch::batches(fetched.wire).flat_map(|batch| batch.records());
+            records.for_each(|record| see(arrival, record.value));
             Ok(())
-        })?;
-        Ok(())
+        };
+        run_blocking(self.consumer.poll(&mut self.fetcher, see_values))
     }
 }
 

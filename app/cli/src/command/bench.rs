@@ -1,7 +1,6 @@
 //! `highwater bench`: measures throughput and latency, by default on a temporary topic.
 
 mod consume;
-mod load;
 mod phase;
 mod report;
 mod senders;

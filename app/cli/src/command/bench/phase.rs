@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use highwater_client::load::{Histogram, Phase};
+use highwater_client::load::{Phase, Tally};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::command::failure::Failure;
@@ -16,40 +16,6 @@ const STEPS: u64 = 1_000;
 
 /// The work of one thread.
 pub type Worker<'a> = Box<dyn FnOnce(&Phase) -> Result<Tally, Failure> + Send + 'a>;
-
-/// What one or more threads have measured.
-#[derive(Default)]
-pub struct Tally {
-    pub record_count: u64,
-    pub bytes: u64,
-    /// The time from the start of the phase to the last record.
-    pub elapsed: Duration,
-    pub latency: Histogram,
-    pub is_throttled: bool,
-}
-
-impl Tally {
-    /// Counts completed records, here and for the progress bar.
-    pub fn count(&mut self, phase: &Phase, record_count: u64, bytes: u64) {
-        self.record_count += record_count;
-        self.bytes += bytes;
-        self.elapsed = phase.start.elapsed();
-        phase.count(record_count, bytes);
-    }
-
-    /// Combines the results of threads that ran at the same time.
-    pub fn sum(tallies: &[Self]) -> Self {
-        let mut sum = Self::default();
-        for tally in tallies {
-            sum.record_count += tally.record_count;
-            sum.bytes += tally.bytes;
-            sum.elapsed = sum.elapsed.max(tally.elapsed);
-            sum.latency.merge(&tally.latency);
-            sum.is_throttled |= tally.is_throttled;
-        }
-        sum
-    }
-}
 
 /// Runs each worker on a thread, and returns their results in order. The progress bar, shown
 /// only if standard error is a terminal, is full after `bytes` or `duration`.

@@ -3,9 +3,9 @@
 use std::io::Write;
 
 use highwater_client::kafka::{Acks, Config, Topic};
+use highwater_client::load::Tally;
 use serde_json::{Value, json};
 
-use super::phase::Tally;
 use super::{Plan, Workload};
 use crate::command::failure::Failure;
 use crate::command::interrupt;

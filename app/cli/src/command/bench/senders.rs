@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use highwater_client::kafka::{Acks, ProducePipeline};
-use highwater_client::load::{DUE_BYTES, Schedule, batch, write_due};
+use highwater_client::load::{Amount, DUE_BYTES, Schedule, Sender, batch, write_due};
 use highwater_client::mqtt::Publisher;
 use highwater_protocol_mqtt::QoS;
 
 use super::Plan;
-use super::load::Sender;
 use crate::command::failure::Failure;
 use crate::command::start_position::now_ms;
 
@@ -28,6 +27,12 @@ const REUSE_MS: i64 = 1_000;
 
 /// Identifies the records of one `bench latency` among others in its topic.
 pub type RunId = [u8; 8];
+
+/// A sender whose messages are records, on a connection that blocks its thread.
+pub trait BlockingSender: Sender<Error = Failure> + Send {
+    /// Completes the exchange, and returns whether a quota has throttled the connection.
+    fn finish(self) -> Result<bool, Failure>;
+}
 
 /// Produces to the partitions of one leader in turn. It is not idempotent, so it can send the same
 /// encoded batch again and again.
@@ -79,7 +84,9 @@ impl KafkaSender {
 }
 
 impl Sender for KafkaSender {
-    fn batch_records_max(&self) -> u64 {
+    type Error = Failure;
+
+    fn batch_messages_max(&self) -> u64 {
         self.values.len() as u64
     }
 
@@ -95,7 +102,7 @@ impl Sender for KafkaSender {
         self.acks != Acks::None
     }
 
-    fn send(&mut self, records: Range<u64>, schedule: Schedule) -> Result<(), Failure> {
+    async fn send(&mut self, records: Range<u64>, schedule: Schedule) -> Result<Amount, Failure> {
         let (count, now) = (records.end - records.start, now_ms());
         let (_, cached_count, timestamp) = self.cached;
         if self.run_id.is_some() || count != cached_count || now - timestamp > REUSE_MS {
@@ -103,14 +110,20 @@ impl Sender for KafkaSender {
         }
         let partition = self.partitions[self.turn % self.partitions.len()];
         self.turn += 1;
-        Ok(self.pipeline.send(partition, self.cached.0.clone())?)
+        self.pipeline.send(partition, self.cached.0.clone())?;
+        Ok(Amount {
+            record_count: count,
+            bytes: count * self.values[0].len() as u64,
+        })
     }
 
-    fn wait(&mut self, _end: u64) -> Result<(), Failure> {
+    async fn wait(&mut self, _end: u64) -> Result<(), Failure> {
         Ok(self.pipeline.receive()?)
     }
+}
 
-    fn finish(mut self: Box<Self>) -> Result<bool, Failure> {
+impl BlockingSender for KafkaSender {
+    fn finish(mut self) -> Result<bool, Failure> {
         self.pipeline.flush()?;
         Ok(self.pipeline.is_throttled())
     }
@@ -124,7 +137,9 @@ pub struct MqttSender<'a> {
 }
 
 impl Sender for MqttSender<'_> {
-    fn batch_records_max(&self) -> u64 {
+    type Error = Failure;
+
+    fn batch_messages_max(&self) -> u64 {
         1
     }
 
@@ -136,18 +151,24 @@ impl Sender for MqttSender<'_> {
         self.qos != QoS::AtMostOnce
     }
 
-    fn send(&mut self, _records: Range<u64>, _schedule: Schedule) -> Result<(), Failure> {
-        Ok(self.publisher.publish(&self.payload)?)
+    async fn send(&mut self, _records: Range<u64>, _schedule: Schedule) -> Result<Amount, Failure> {
+        self.publisher.publish(&self.payload)?;
+        Ok(Amount {
+            record_count: 1,
+            bytes: self.payload.len() as u64,
+        })
     }
 
-    fn wait(&mut self, end: u64) -> Result<(), Failure> {
+    async fn wait(&mut self, end: u64) -> Result<(), Failure> {
         while self.publisher.acknowledged_count() < end {
             self.publisher.wait()?;
         }
         Ok(())
     }
+}
 
-    fn finish(mut self: Box<Self>) -> Result<bool, Failure> {
+impl BlockingSender for MqttSender<'_> {
+    fn finish(mut self) -> Result<bool, Failure> {
         self.publisher.wait_for_all()?;
         self.publisher.close();
         Ok(false)

@@ -1,23 +1,22 @@
 //! The workloads of `bench`, as sequences of measured phases.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{slice, thread};
 
 use highwater_client::kafka::{
     Client, ClientError, Cluster, ClusterLookup, OffsetSpec, ProducePipeline, Topic,
 };
-use highwater_client::load::{Phase, Schedule, batch};
+use highwater_client::load::{Offsets, Phase, Producer, Schedule, Tally, batch, run_blocking};
 use highwater_client::login::{Login, random_bytes};
 use highwater_client::mqtt::{Connection, Publisher, publish_packet};
 use highwater_protocol_mqtt::QoS;
 
-use super::consume::{Consumer, MISSING_AFTER, Offsets, Stamps};
-use super::load::{Sender, drive};
-use super::phase::{self, Tally, Worker};
+use super::consume::{LeaderConnection, MISSING_AFTER, Reader, Stamps};
+use super::phase::{self, Worker};
 use super::report::Report;
-use super::senders::{KafkaSender, MqttSender, RunId};
+use super::senders::{BlockingSender, KafkaSender, MqttSender, RunId};
 use super::{Plan, Workload};
 use crate::command::failure::Failure;
 use crate::command::interrupt;
@@ -28,6 +27,9 @@ const CONSUMERS_PER_LEADER: usize = 4;
 
 /// The pause between two checks whether the written records are committed.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How long after the duration a paced connection may still send records that were due within it.
+const GRACE: Duration = Duration::from_secs(1);
 
 /// One run against one topic. All connections of a phase are open before its clock starts.
 pub struct Run<'a> {
@@ -70,13 +72,13 @@ impl<'a> Run<'a> {
             return Err(other_cluster(addr, &self.topic.name));
         }
 
-        let (mut senders, qos) = (Vec::<Box<dyn Sender>>::new(), self.plan.qos);
+        let (mut senders, qos) = (Vec::new(), self.plan.qos);
         for name in &names {
-            senders.push(Box::new(MqttSender {
+            senders.push(MqttSender {
                 publisher: Publisher::new(connect()?, template(name, qos)),
                 payload: payload.clone(),
                 qos,
-            }));
+            });
         }
         let written = self.write("publish", senders)?;
         self.read_back(&starts, written)
@@ -113,7 +115,7 @@ impl<'a> Run<'a> {
         let stamps = &Stamps {
             run_id,
             sender_count: AtomicUsize::new(sender_count),
-            received_count: AtomicU64::new(0),
+            received: Phase::after(Duration::ZERO),
         };
         let mut workers: Vec<Worker<'_>> = Vec::new();
         for writer in writers(self.plan, senders) {
@@ -139,7 +141,7 @@ impl<'a> Run<'a> {
     fn write(
         &mut self,
         label: &'static str,
-        senders: Vec<Box<dyn Sender + '_>>,
+        senders: Vec<impl BlockingSender>,
     ) -> Result<u64, Failure> {
         let Plan { size, duration, .. } = *self.plan;
         let tally = Tally::sum(&phase::run(
@@ -187,33 +189,36 @@ impl<'a> Run<'a> {
     }
 
     /// Connects each producer to each leader.
-    fn kafka_senders(&self, run_id: Option<RunId>) -> Result<Vec<Box<dyn Sender>>, ClientError> {
+    fn kafka_senders(&self, run_id: Option<RunId>) -> Result<Vec<KafkaSender>, ClientError> {
         let (plan, leaders) = (self.plan, self.cluster.leaders(self.topic)?);
         let values = batch::values_for(plan.record_bytes as usize, plan.batch_bytes as usize);
         let values = Arc::<[_]>::from(values);
-        let mut senders: Vec<Box<dyn Sender>> = Vec::new();
+        let mut senders = Vec::new();
         for producer in 0..plan.producer_count {
             for (addr, partitions) in &leaders {
                 let pipeline =
                     ProducePipeline::open(addr, self.login, &self.topic.name, plan.acks)?;
                 let partitions = (partitions.clone(), producer);
                 let sender = KafkaSender::new(pipeline, partitions, values.clone(), plan, run_id);
-                senders.push(Box::new(sender));
+                senders.push(sender);
             }
         }
         Ok(senders)
     }
 
     /// Divides the partitions of each leader among up to `per_leader` connections.
-    fn consumers(&self, starts: &Offsets, per_leader: usize) -> Result<Vec<Consumer<'a>>, Failure> {
+    fn consumers(&self, starts: &Offsets, per_leader: usize) -> Result<Vec<Reader<'a>>, Failure> {
         let mut consumers = Vec::new();
         for (addr, partitions) in self.cluster.leaders(self.topic)? {
             for chunk in partitions.chunks(partitions.len().div_ceil(per_leader)) {
                 let positions = starts.iter().filter(|(index, _)| chunk.contains(index));
-                consumers.push(Consumer {
-                    client: Client::connect(slice::from_ref(&addr.to_owned()), self.login)?,
-                    cluster: self.cluster,
-                    topic: self.topic,
+                consumers.push(Reader {
+                    connection: LeaderConnection {
+                        client: Client::connect(slice::from_ref(&addr.to_owned()), self.login)?,
+                        cluster: self.cluster,
+                        topic: self.topic,
+                    },
+                    leader: addr.to_owned(),
                     positions: positions.map(|(index, at)| (*index, *at)).collect(),
                 });
             }
@@ -221,7 +226,7 @@ impl<'a> Run<'a> {
         Ok(consumers)
     }
 
-    /// See [`Consumer::count`].
+    /// See [`Reader::count`].
     fn readers<'b>(
         &self,
         starts: &Offsets,
@@ -232,7 +237,7 @@ impl<'a> Run<'a> {
     where
         'a: 'b,
     {
-        let reader = |consumer: Consumer<'a>| -> Worker<'b> {
+        let reader = |consumer: Reader<'a>| -> Worker<'b> {
             Box::new(move |phase| consumer.count(ends, record_bytes, is_enough, phase))
         };
         let consumers = self.consumers(starts, CONSUMERS_PER_LEADER)?;
@@ -241,11 +246,25 @@ impl<'a> Run<'a> {
 }
 
 /// Divides the load evenly among `senders`.
-fn writers<'a>(plan: &'a Plan, senders: Vec<Box<dyn Sender + 'a>>) -> Vec<Worker<'a>> {
+fn writers<'a, S: BlockingSender + 'a>(plan: &'a Plan, senders: Vec<S>) -> Vec<Worker<'a>> {
     let count = senders.len() as u64;
     let rate = plan.rate.map_or(f64::INFINITY, |rate| rate as f64);
-    let writer = |(index, sender)| -> Worker<'a> {
-        Box::new(move |phase| drive(sender, Schedule { index, count, rate }, plan, phase))
+    let grace = plan.rate.map_or(Duration::ZERO, |_| GRACE);
+    let deadline = plan.duration.map_or(Duration::MAX, |it| it + grace);
+    let writer = |(index, mut sender): (u64, S)| -> Worker<'a> {
+        let schedule = Schedule { index, count, rate };
+        let share = plan.record_count().map(|total| schedule.share_of(total));
+        Box::new(move |phase| {
+            let producer = Producer {
+                schedule,
+                origin: phase.start,
+                message_count: share.unwrap_or(u64::MAX),
+            };
+            let mut tally = run_blocking(producer.run(&mut sender, phase, |now| now >= deadline))?;
+            tally.is_throttled = sender.finish()?;
+            tally.elapsed = phase.start.elapsed();
+            Ok(tally)
+        })
     };
     (0..).zip(senders).map(writer).collect()
 }

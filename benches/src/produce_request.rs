@@ -1,4 +1,4 @@
-//! A producer that encodes a request once, and changes it in place for each send.
+//! A Produce request that is encoded once, and changed in place for each send.
 
 use std::iter;
 use std::net::SocketAddr;
@@ -15,8 +15,8 @@ use crate::wire::PRODUCE_VERSION;
 /// Byte position of the correlation id in a frame.
 const CORRELATION_AT: usize = 8;
 
-/// Assigns the partitions of one leader in turn. The caller sends the requests.
-pub struct Producer {
+/// Assigns sequence numbers, and the partitions of one leader in turn.
+pub struct Assigner {
     /// Each partition with its next sequence number.
     partitions: Vec<(i32, i32)>,
     turn: usize,
@@ -25,7 +25,7 @@ pub struct Producer {
     identity: Option<(i64, i16)>,
 }
 
-impl Producer {
+impl Assigner {
     pub fn new(partitions: &[i32]) -> Self {
         Self {
             partitions: partitions.iter().map(|index| (*index, 0)).collect(),
@@ -108,9 +108,9 @@ mod tests {
     fn a_request_that_is_changed_in_place_equals_a_newly_encoded_one() {
         for len in [0, 126, 127, 16_382, 16_383, 65_536] {
             let mut request = Request::new("topic", Acks::All, &vec![1; len].into(), 2);
-            let mut producer = Producer::new(&[997, 998, 999]);
-            producer.assign(&mut request, 1);
-            producer.assign(&mut request, 1);
+            let mut assigner = Assigner::new(&[997, 998, 999]);
+            assigner.assign(&mut request, 1);
+            assigner.assign(&mut request, 1);
             request.partitions_mut().for_each(|(_, it)| it.fill(2));
             let batches = [999, 997].map(|partition| (partition, vec![2; len].into()));
             let expected = produce_request("topic", Acks::All, batches);
