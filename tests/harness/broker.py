@@ -1,8 +1,10 @@
 """One `highwater start` process."""
 
 import json
+import os
 import signal
 import subprocess
+from pathlib import Path
 
 from .ports import reserve_port
 from .process import Process
@@ -14,17 +16,27 @@ class BrokerFailed(AssertionError):
     """A failure that is certainly the broker's, such as a crash. A case that fails in this way is never repeated."""
 
 
+def cluster_flags(directory: Path, ports: list[int]) -> list[list[object]]:
+    """Returns the flags of each node of a cluster whose nodes reach each other at `ports`. Their secret is in `directory`."""
+    voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(ports, 1))
+    secret = directory / "cluster.secret"
+    secret.write_text(os.urandom(32).hex())
+    return [["--node-id", node, "--cluster", voters, "--secret-file", secret] for node, _ in enumerate(ports, 1)]
+
+
 class Broker(Process):
     """`listeners` are names of options such as `kafka`. Each gets an address in `addresses`, which a restart keeps.
+    A dictionary also gives the addresses.
 
     After a start, `ready` has the contents of the ready file.
     """
 
     def __init__(self, binary, directory, listeners, flags, settings, data=None):
-        directory.mkdir(parents=True)
+        directory.mkdir(parents=True, exist_ok=True)
         self.data, self.ready_file = data or directory / "data", directory / "ready.json"
         # With `--nodes`, a fixed port would be the first of several consecutive ones, and the others are not reserved.
-        self.addresses = {name: f"127.0.0.1:{0 if '--nodes' in flags else reserve_port()}" for name in listeners}
+        self.addresses = listeners if isinstance(listeners, dict) else {
+            name: f"127.0.0.1:{0 if '--nodes' in flags else reserve_port()}" for name in listeners}
         self.ready = None
         super().__init__([binary, "start", "--data-dir", self.data, "--ready-file", self.ready_file, *flags,
                           *(f"--{name}={address}" for name, address in self.addresses.items()),
@@ -33,10 +45,6 @@ class Broker(Process):
     @property
     def bootstrap(self):
         return self.ready["kafka"]
-
-    @property
-    def pid(self):
-        return self.popen.pid
 
     def spawn(self):
         self.ready_file.unlink(missing_ok=True)

@@ -10,7 +10,7 @@ import tempfile
 from pathlib import Path
 
 from . import apache_kafka
-from .broker import Broker
+from .broker import Broker, cluster_flags
 from .cluster import Cluster
 from .ports import reserve_ports
 from .process import Process, tail
@@ -26,16 +26,16 @@ RACKS = {"broker.rack": "rack-{node}", "group.initial.rebalance.delay.ms": 0}
 
 
 class Launcher:
-    """Owns a temporary directory and a process group. Closing it kills the group, and removes the directory unless `keeps`."""
+    """Owns a temporary directory in `parent`, and a process group. Closing it kills the group, and removes the directory unless `keeps`."""
 
     # Those that are open in this process.
     opened = []
 
-    def __init__(self, binary, keeps=False):
+    def __init__(self, binary, keeps=False, parent=None):
         self.binary, self.keeps, self.clusters = binary, keeps, []
         # Functions that are called after a case has passed.
         self.final_checks = []
-        self.directory = Path(tempfile.mkdtemp(prefix="highwater-test-"))
+        self.directory = Path(tempfile.mkdtemp(prefix="highwater-test-", dir=parent))
         # Leads the group, and kills it when its input closes, which also happens if this process is killed.
         self.watchdog = subprocess.Popen(["sh", "-c", "trap '' HUP; read _; kill -KILL 0"], stdin=subprocess.PIPE,
                                          process_group=0)
@@ -92,11 +92,8 @@ class Launcher:
         else:
             advertised = reserve_ports(count)
             internal = reserve_ports(count) if faults else advertised
-            voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in zip(nodes, advertised))
-            secret = directory / "cluster.secret"
-            secret.write_text(os.urandom(32).hex())
-            brokers = [broker(node, "--node-id", node, "--cluster", voters, "--secret-file", secret,
-                              *(["--internal", f"127.0.0.1:{port}"] if faults else [])) for node, port in zip(nodes, internal)]
+            brokers = [broker(node, *own_flags, *(["--internal", f"127.0.0.1:{port}"] if faults else []))
+                       for node, own_flags, port in zip(nodes, cluster_flags(directory, advertised), internal)]
             if faults:
                 proxy = self.spawn("proxy", sys.executable, Path(__file__).with_name("proxy.py"),
                                    *map("{}={}:{}".format, nodes, advertised, internal), stdout=subprocess.PIPE)

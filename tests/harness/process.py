@@ -23,6 +23,10 @@ class Process:
         self.arguments, self.log, self.variables = arguments, log, variables or {}
         self.popen = self.group = None
 
+    @property
+    def pid(self) -> int:
+        return self.popen.pid
+
     def command(self):
         return [str(argument) for argument in self.arguments]
 
