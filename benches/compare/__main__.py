@@ -18,7 +18,8 @@ import pathlib
 import shutil
 import signal
 import sys
-import tempfile
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "tests"))
 
 import facts
 import fleet
@@ -27,11 +28,11 @@ import publish
 import rows
 import table
 from bench import Bench
+from harness import mosquitto
+from harness.launcher import Launcher
+from harness.loop_device import LoopDevice
 from kafka import ROOT
 from run import Run
-
-# Importing `kafka` has put the harness on the path.
-from harness.loop_device import LoopDevice
 
 # Sizes for --smoke.
 SMOKE = {"seconds": 0.3, "burst_mb": 1000, "read_mb": 100, "logs_mb": 40, "restart_mb": 70, "pairs": 1, "deletion_mib": 64,
@@ -39,6 +40,11 @@ SMOKE = {"seconds": 0.3, "burst_mb": 1000, "read_mb": 100, "logs_mb": 40, "resta
 # Names that stand for several rows.
 GROUPS = {"default": rows.DEFAULT, "more": rows.MORE, "mqtt": mqtt.ROWS, "fleet": fleet.ROWS}
 CLIENTS = pathlib.Path(os.environ.get("HIGHWATER_CLIENTS") or pathlib.Path.home() / ".cache/highwater-clients")
+
+
+def program(name: str) -> str:
+    """A broker runs in its own directory, so a relative path would not work. An empty name omits the broker."""
+    return name and os.path.abspath(shutil.which(name) or name)
 
 
 def arguments():
@@ -50,13 +56,13 @@ def arguments():
                         help="run the default rows that this binary has no results for, or else --rows, and write "
                              "the pages; other rows keep their earlier results")
     parser.add_argument("--docs", type=pathlib.Path, default=ROOT / "docs", help="where --publish writes")
-    parser.add_argument("--highwater", default=str(target / "highwater"))
+    parser.add_argument("--highwater", type=os.path.abspath, default=str(target / "highwater"))
     parser.add_argument("--load", default=str(target / "highwater-load"))
     parser.add_argument("--no-kafka", dest="kafka", action="store_false", help="measure Highwater only")
-    parser.add_argument("--baseline", help="another Highwater binary to compare with, instead of Kafka")
-    parser.add_argument("--mosquitto", default=shutil.which("mosquitto") or shutil.which("/usr/sbin/mosquitto"),
+    parser.add_argument("--baseline", type=os.path.abspath, help="another Highwater binary to compare with, instead of Kafka")
+    parser.add_argument("--mosquitto", type=program, default=shutil.which(mosquitto.BINARY),
                         help="the broker that the MQTT rows compare with (default: the installed one, if any)")
-    parser.add_argument("--nats", default=shutil.which(CLIENTS / "bin/nats-server"),
+    parser.add_argument("--nats", type=program, default=shutil.which(CLIENTS / "bin/nats-server"),
                         help="the NATS server for mqtt_publish (default: that of tests/clients/setup --only nats, if any)")
     parser.add_argument("--journalled-ext4", action="store_true",
                         help="run on a new ext4 file system with a journal, on a loop device in --dir; needs root")
@@ -136,11 +142,12 @@ def measure(options):
     # So that the brokers are stopped and their data is removed.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with contextlib.ExitStack() as stack:
-        directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir, prefix="compare-"))).resolve()
+        launcher = stack.enter_context(Launcher(options.highwater, parent=options.dir))
+        directory = launcher.directory.resolve()
         if options.journalled_ext4:
             directory = stack.enter_context(LoopDevice(directory, "24G")).path
         run = Run(facts.gather(options, directory), options.json, resume=options.publish)
-        bench = Bench(options, directory)
+        bench = Bench(options, launcher, directory)
         stack.callback(bench.stop)
         for name in names:
             if options.rows or not run.is_done(name):

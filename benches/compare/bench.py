@@ -5,8 +5,9 @@ import os
 import sys
 import time
 
-from brokers import Baseline, Highwater, Load, gone
+from brokers import Baseline, Highwater, Load
 from clusters import FLAT
+from harness.process import Process
 from kafka import Kafka
 
 # Parameters of the produce rows, as documented in docs/contributors/benchmarking.md.
@@ -33,16 +34,21 @@ SHOWN = {"mb_s", "broker_cpu_s_mreq", "p90_ms", "max_ms", "gb_day", "journal_mib
 class Bench:
     """Holds both brokers and the measurements so far."""
 
-    def __init__(self, options, directory):
+    def __init__(self, options, launcher, directory):
         self.options = options
+        self.launcher = launcher
         self.directory = directory
         self.load = Load(options.load)
-        self.sides = [Highwater(options.highwater, directory / "highwater", self.load)]
+        self.sides = [Highwater(self, "highwater")]
         if options.baseline:
-            self.sides.append(Baseline(options.baseline, directory / "baseline", self.load))
+            self.sides.append(Baseline(self, "baseline", options.baseline))
         elif options.kafka:
-            self.sides.append(Kafka(directory / "kafka", self.load))
+            self.sides.append(Kafka(self, "kafka"))
         self.measurements = []
+
+    def add(self, process: Process) -> Process:
+        """Makes the process of a broker end with this run."""
+        return self.launcher.add(process)
 
     def record(self, row, side, figures):
         """`side` is a broker, or the name of a column."""
@@ -65,14 +71,14 @@ class Bench:
     def recover(self):
         """After a failed row: prints the end of Highwater's log, and lets the next row start a new broker."""
         ours = self.sides[0]
-        if ours.log.exists():
-            print(ours.log.read_text(errors="replace")[-2000:], file=sys.stderr, flush=True)
+        if ours.process:
+            print(ours.process.tail(), file=sys.stderr, flush=True)
         ours.discard()
 
     def running(self, sides=None):
         """Makes sure that both brokers, or `sides`, run and are warm."""
         for side in sides or self.sides:
-            if side.pid is None or gone(side.pid):
+            if not side.is_alive():
                 side.discard()
                 side.start()
             if not side.is_warm:

@@ -1,4 +1,4 @@
-"""Process wrappers for a broker in general, for Highwater and for the load generator."""
+"""A broker as one side of a comparison, Highwater as such a side, and the load generator. tests/harness runs the brokers."""
 
 import contextlib
 import json
@@ -6,11 +6,13 @@ import os
 import pathlib
 import re
 import shutil
-import signal
-import socket
 import subprocess
-import tempfile
 import time
+
+from harness import broker
+from harness.apache_kafka import parse_settings
+from harness.ports import reserve_port
+from harness.process import Process
 
 
 class Failed(Exception):
@@ -20,45 +22,6 @@ class Failed(Exception):
 # On both brokers. With the default of a minute, a deleted topic would be written back during later bursts.
 PROMPT_DELETION = "log.segment.delete.delay.ms=500"
 DELETE_SECONDS_MAX = 180
-
-given_ports = set()
-
-
-def free_port():
-    """Returns a free port above 22,000 whose successor is also free (for KRaft)."""
-    for port in range(22000 + os.getpid() % 5000 * 2, 60000, 2):
-        if port in given_ports:
-            continue
-        try:
-            for candidate in (port, port + 1):
-                with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", candidate))
-            given_ports.add(port)
-            return port
-        except OSError:
-            continue
-    raise Failed("no free port")
-
-
-def gone(pid):
-    """Whether the process has ended. A zombie has, once its other threads have released its files."""
-    try:
-        state = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0]
-        return state == "Z" and len(os.listdir(f"/proc/{pid}/task")) == 1
-    except OSError:
-        return True
-
-
-def await_end(pid, seconds=60):
-    deadline = time.monotonic() + seconds
-    while not gone(pid):
-        if time.monotonic() > deadline:
-            raise Failed(f"process {pid} did not end")
-        time.sleep(0.01)
-    try:
-        os.waitpid(pid, os.WNOHANG)
-    except ChildProcessError:
-        pass
 
 
 def allocated_bytes(directory):
@@ -101,19 +64,14 @@ class Load:
     def __init__(self, binary):
         self.binary = binary
 
-    def __call__(self, *arguments, limit=600, log=None):
+    def __call__(self, *arguments, limit=600):
         command = [self.binary, "--json", *map(str, arguments)]
-        # A file, not a pipe: a broker that the generator starts keeps it open.
-        with open(log, "a+") if log else tempfile.TemporaryFile("w+") as errors:
-            try:
-                done = subprocess.run(command, stdout=subprocess.PIPE, stderr=errors, text=True,
-                                      timeout=limit)
-            except subprocess.TimeoutExpired as error:
-                raise Failed(f"{command[2]} took more than {limit} s") from error
-            errors.seek(0)
-            said = errors.read().strip()
+        try:
+            done = subprocess.run(command, capture_output=True, text=True, timeout=limit)
+        except subprocess.TimeoutExpired as error:
+            raise Failed(f"{command[2]} took more than {limit} s") from error
         if done.returncode != 0:
-            raise Failed(f"{' '.join(command[2:])}: {said[-400:]}")
+            raise Failed(f"{' '.join(command[2:])}: {done.stderr.strip()[-400:]}")
         return json.loads(done.stdout)
 
     def background(self, *arguments):
@@ -122,13 +80,13 @@ class Load:
 
 
 class Broker:
-    """Base class of both brokers; subclasses start the process."""
+    """Base class of all brokers. Its files are in the directory `name` of the run, and it keeps its port."""
 
-    def __init__(self, directory, load):
-        self.directory = pathlib.Path(directory)
-        self.load = load
-        self.port = free_port()
-        self.pid = None
+    def __init__(self, bench, name):
+        self.bench, self.load, self.directory = bench, bench.load, bench.directory / name
+        self.port = reserve_port()
+        # The process of the last start.
+        self.process = None
         self.is_warm = False
         # Broker settings for the next start, as KEY=VALUE.
         self.settings = ()
@@ -139,45 +97,41 @@ class Broker:
         return f"127.0.0.1:{self.port}"
 
     @property
-    def log(self):
-        return self.directory / "log"
+    def pid(self) -> int:
+        return self.process.pid
 
-    def start(self, *probe):
-        """Starts the broker and returns the metrics of the `start` load, such as ms to the first record."""
+    def is_alive(self) -> bool:
+        return bool(self.process) and self.process.is_alive()
+
+    def configure(self) -> Process:
+        """Returns a process with the present settings, which is ready to be spawned."""
         raise NotImplementedError
 
     def all_settings(self):
         return (PROMPT_DELETION, *self.settings)
 
-    def start_command(self, command, topic, probe):
-        """Lets the generator run `command`, so that it can time the start."""
-        figures = self.run("start", topic, "--limit-seconds", 180, *probe, "--", *command, limit=900, log=self.log)
-        self.pid = figures["pid"]
-        return figures
+    def start(self, *probe, topic="first"):
+        """Starts the broker and returns the metrics of the `start` load, such as ms from exec to the first record."""
+        self.process = self.bench.add(self.configure())
+        since_ns = time.monotonic_ns()
+        self.process.spawn()
+        return self.run("start", topic, "--since-ns", since_ns, "--limit-seconds", 180, *probe)
 
     def kill(self):
         """Kills the broker, simulating a process crash."""
-        os.kill(self.pid, signal.SIGKILL)
-        await_end(self.pid)
-        self.pid = None
+        self.process.kill()
 
     def stop(self):
-        if self.pid is not None and not gone(self.pid):
-            os.kill(self.pid, signal.SIGTERM)
-            await_end(self.pid)
-        self.pid = None
-
-    def wipe(self):
-        """Removes the data; the broker must not run."""
-        shutil.rmtree(self.directory, ignore_errors=True)
-        self.directory.mkdir(parents=True, exist_ok=True)
+        if self.is_alive():
+            self.process.stop()
 
     def discard(self):
         """Kills the broker if it runs, and removes its data."""
-        if self.pid is not None and not gone(self.pid):
+        if self.is_alive():
             self.kill()
-        self.pid, self.is_warm = None, False
-        self.wipe()
+        self.process, self.is_warm = None, False
+        shutil.rmtree(self.directory, ignore_errors=True)
+        self.directory.mkdir(parents=True, exist_ok=True)
 
     def delete(self, topic):
         """Deletes a topic, and waits until its files are gone, no more space is being freed and the disk is idle."""
@@ -232,17 +186,16 @@ class Highwater(Broker):
     state_config = {False: "durability=replicated", True: "durability=fsync"}
     more_arguments = ()
 
-    def __init__(self, binary, directory, load):
-        super().__init__(directory, load)
-        self.binary = binary
+    def __init__(self, bench, name, binary=None):
+        super().__init__(bench, name)
+        self.binary = binary or bench.options.highwater
+        # option, such as "mqtt" -> address
+        self.listeners = {"kafka": self.bootstrap}
 
-    def start(self, *probe, topic="first"):
-        command = (self.binary, "start", "--data-dir", self.directory / "data")
-        if not any(setting.startswith("listeners=") for setting in self.settings):
-            command += ("--kafka", self.bootstrap)
-        command += tuple(self.more_arguments)
-        command += tuple(f"-c{setting}" for setting in self.all_settings())
-        return self.start_command(command, topic, probe)
+    def configure(self) -> Process:
+        settings = parse_settings(self.all_settings())
+        listeners = {} if "listeners" in settings else self.listeners
+        return broker.Broker(self.binary, self.directory, listeners, self.more_arguments, settings)
 
     def add_tls_listener(self, port, keystore):
         """Takes effect at the next start. `keystore` is a PEM file with the key and the certificate."""

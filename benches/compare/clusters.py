@@ -4,15 +4,16 @@ import concurrent.futures
 import contextlib
 import json
 import os
-import pathlib
 import shutil
-import signal
 import subprocess
 import sys
 import time
 
-import kafka
-from brokers import DELETE_SECONDS_MAX, PROMPT_DELETION, Failed, Highwater, await_end, free_port, freed_bytes, gone
+from brokers import DELETE_SECONDS_MAX, PROMPT_DELETION, Failed, Highwater, freed_bytes
+from harness import apache_kafka, broker
+from harness.ports import reserve_ports
+from harness.process import Process
+from kafka import JVM_FLAGS
 
 # Kafka counts as warm when its last bursts differ by less than this from each other.
 FLAT = 0.15
@@ -29,12 +30,28 @@ QUIET_SECONDS = 6
 
 
 class Cluster:
-    """Base class of both clusters."""
+    """Base class of both clusters. Its files are in the directory `name` of the run."""
 
-    def __init__(self, directory, load):
-        self.directory = pathlib.Path(directory)
-        self.load = load
-        self.pids = []
+    def __init__(self, bench, name):
+        self.bench, self.load, self.directory = bench, bench.load, bench.directory / name
+        # node id -> its process
+        self.nodes = {}
+
+    @property
+    def pids(self) -> list[int]:
+        return [node.pid for node in self.nodes.values()]
+
+    def configure(self) -> list[Process]:
+        """Returns the nodes, which are ready to be spawned, and sets `bootstrap`."""
+        raise NotImplementedError
+
+    def start(self) -> None:
+        self.directory.mkdir()
+        self.nodes = dict(enumerate(map(self.bench.add, self.configure()), 1))
+        for node in self.nodes.values():
+            node.spawn()
+        for node in self.nodes.values():
+            node.await_start()
 
     def usage(self):
         """Returns the total CPU seconds of all nodes and the memory of the largest."""
@@ -50,53 +67,36 @@ class Cluster:
         pids = [part for pid in self.pids for part in ("--broker-pid", pid)]
         return self.run(load, topic, *pids, *arguments, **options)
 
-    def stop(self):
-        for pid in self.pids:
-            if not gone(pid):
-                os.kill(pid, signal.SIGTERM)
-        for pid in self.pids:
-            await_end(pid)
-        self.pids = []
+    def discard(self) -> None:
+        """Kills the nodes and removes their data."""
+        for node in self.nodes.values():
+            if node.is_alive():
+                node.kill()
+        shutil.rmtree(self.directory, ignore_errors=True)
 
 
 class HighwaterCluster(Cluster):
-    """Three Highwater brokers with their defaults."""
+    """Highwater brokers with their defaults, except for `settings` (KEY=VALUE)."""
 
     side = "highwater"
     no_sync = ("--config", "durability=replicated")
     sync = ("--config", "durability=fsync")
 
-    def __init__(self, binary, directory, load, settings=()):
-        super().__init__(directory, load)
-        self.binary = binary
-        self.settings = settings
-        # node -> its additional arguments; replace it before the start for another number of nodes
-        self.node_arguments = {1: (), 2: (), 3: ()}
+    def __init__(self, bench, name, settings=(), binary=None, count=3, listeners=("kafka",)):
+        super().__init__(bench, name)
+        self.binary = binary or bench.options.highwater
+        self.settings, self.listeners = apache_kafka.parse_settings(settings), listeners
+        self.peer_ports = reserve_ports(count)
 
-    def start(self):
-        self.ports = [free_port() for _ in self.node_arguments]
-        self.bootstrap = f"127.0.0.1:{self.ports[0]}"
-        self.pids = [self.start_node(node) for node in self.node_arguments]
-
-    def start_node(self, node):
-        """Starts one node and returns its process id."""
-        directory, port = self.directory / str(node), self.ports[node - 1]
-        nodes = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in enumerate(self.ports, 1))
-        directory.mkdir(parents=True, exist_ok=True)
-        with open(directory / "log", "ab") as log:
-            command = [self.binary, "start", "--data-dir", directory / "data", "--node-id", str(node),
-                       "--kafka", f"127.0.0.1:{port}", "--cluster", nodes, *self.node_arguments[node],
-                       "--internal", f"127.0.0.1:{port + 1}", *(f"-c{setting}" for setting in self.settings)]
-            return subprocess.Popen(command, stdout=log, stderr=log).pid
-
-    def end_node(self, node, how):
-        """Stops one node with the signal `how`."""
-        os.kill(self.pids[node - 1], how)
-        await_end(self.pids[node - 1])
+    def configure(self) -> list[Process]:
+        nodes = [broker.Broker(self.binary, self.directory / str(node), self.listeners, flags, self.settings)
+                 for node, flags in enumerate(broker.cluster_flags(self.directory, self.peer_ports), 1)]
+        self.bootstrap = nodes[0].addresses["kafka"]
+        return nodes
 
     def status(self):
         """Returns the output of `cluster status`, or None while there is no controller."""
-        everybody = ",".join(f"127.0.0.1:{port}" for port in self.ports)
+        everybody = ",".join(node.bootstrap for node in self.nodes.values())
         command = [self.binary, "cluster", "status", "-o", "json", "-b", everybody]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
         return status if (status := json.loads(done.stdout or "{}")).get("controller") else None
@@ -104,7 +104,7 @@ class HighwaterCluster(Cluster):
     def leaders(self, node):
         """Returns the leader ids in `node`'s metadata (-1 for a leaderless partition), or None without a
         response."""
-        command = ["kcat", "-L", "-J", "-b", f"127.0.0.1:{self.ports[node - 1]}"]
+        command = ["kcat", "-L", "-J", "-b", self.nodes[node].bootstrap]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
         if done.returncode != 0:
             return None
@@ -128,12 +128,13 @@ class KafkaCluster(Cluster):
     no_sync = ()
     sync = ("--config", "flush.messages=1")
 
-    def start(self):
-        ports = [free_port() for _ in range(3)]
-        self.bootstrap = f"127.0.0.1:{ports[0]}"
-        for node, command in [(node, kafka.prepare_node(self.directory / str(node), ports, node, ())) for node in (1, 2, 3)]:
-            with open(self.directory / str(node) / "log", "ab") as log:
-                self.pids.append(subprocess.Popen(command, stdout=log, stderr=log).pid)
+    def configure(self) -> list[Process]:
+        ports = [reserve_ports(2) for _ in range(3)]
+        nodes = [apache_kafka.Node(self.directory / str(node), {}, ports, node, JVM_FLAGS) for node in (1, 2, 3)]
+        for node in nodes:
+            node.format()
+        self.bootstrap = nodes[0].bootstrap
+        return nodes
 
 
 def await_three(side):
@@ -143,7 +144,7 @@ def await_three(side):
         try:
             return side.run("create-topics", "first", "--replicas", 3)
         except Failed:
-            if time.monotonic() > deadline or any(map(gone, side.pids)):
+            if time.monotonic() > deadline or not all(node.is_alive() for node in side.nodes.values()):
                 raise
             time.sleep(0.2)
 
@@ -156,8 +157,7 @@ def started(side):
         await_three(side)
         yield side
     finally:
-        side.stop()
-        shutil.rmtree(side.directory, ignore_errors=True)
+        side.discard()
         os.sync()
 
 
@@ -184,9 +184,9 @@ def cluster(bench):
     The clusters run sequentially, because the other side's idle nodes would affect the measurement.
     """
     bench.stop()
-    sides = [HighwaterCluster(bench.options.highwater, bench.directory / "highwater-3", bench.load)]
+    sides = [HighwaterCluster(bench, "highwater-3")]
     if bench.options.kafka:
-        sides.append(KafkaCluster(bench.directory / "kafka-3", bench.load))
+        sides.append(KafkaCluster(bench, "kafka-3"))
     for side in sides:
         with started(side):
             if not bench.options.smoke:
@@ -217,15 +217,15 @@ def all_in_sync(status):
 def catch_up(bench):
     """Time from startup until a follower that lags by --behind-mb rejoins the ISR. Highwater only."""
     bench.stop()
-    side = HighwaterCluster(bench.options.highwater, bench.directory / "behind", bench.load)
+    side = HighwaterCluster(bench, "behind")
     with started(side):
         side.run("create-topics", "behind", "--partitions", 8, *REPLICATED, *side.no_sync)
         side.seconds_until(all_in_sync)
-        side.end_node(3, signal.SIGTERM)
+        side.nodes[3].stop()
         missed = bench.options.behind_mb * 1_000_000
         figures = side.run("produce", "behind", "--acks", "all", "--warmup", 0, "--seconds", 600,
                            "--bytes", missed)
-        side.pids[2] = side.start_node(3)
+        side.nodes[3].spawn()
         seconds = side.seconds_until(all_in_sync)
         bench.record("catch_up", side, {"seconds": seconds, "mb_s": missed / 1e6 / seconds,
                                         "produced_mb_s": figures["mb_s"]})
@@ -235,7 +235,7 @@ def scale(bench):
     """1,000 and 10,000 partitions on three brokers: creation, memory, controller failover. Highwater only."""
     bench.stop()
     for count in (1_000, 10_000):
-        side = HighwaterCluster(bench.options.highwater, bench.directory / f"many-{count}", bench.load)
+        side = HighwaterCluster(bench, f"many-{count}")
         with started(side):
             side.seconds_until(all_in_sync)
             before = side.usage()
@@ -243,7 +243,7 @@ def scale(bench):
             settled = side.seconds_until(all_in_sync)
             after = side.usage()
             old = side.status()["controller"]
-            side.end_node(old, signal.SIGKILL)
+            side.nodes[old].kill()
             # Not by `cluster status`: that waits two seconds when it cannot reach a broker.
             failover = side.seconds_until(lambda leaders: leaders.isdisjoint({old, -1}),
                                           ask=lambda: side.leaders(old % 3 + 1))
@@ -274,7 +274,7 @@ def deletion(bench):
     bench.stop()
     size = bench.options.deletion_mib << 20
     for build in bench.turns([side for side in bench.sides if isinstance(side, Highwater)]):
-        with started(HighwaterCluster(build.binary, bench.directory / "deletion", bench.load, [PROMPT_DELETION])) as side:
+        with started(HighwaterCluster(bench, "deletion", [PROMPT_DELETION], build.binary)) as side:
             for topic, configs in (("large", side.no_sync), ("probe", ())):
                 side.run("create-topics", topic, "--partitions", 3, *REPLICATED, *configs)
                 side.run("start", topic, "--all-partitions")

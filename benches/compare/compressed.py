@@ -7,7 +7,7 @@ import time
 
 import installed
 from brokers import Failed, allocated_bytes
-from kafka import apache_kafka
+from harness import apache_kafka
 
 STEADY_MB_S = 40
 CODECS = ("lz4", "zstd")

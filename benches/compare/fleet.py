@@ -13,7 +13,7 @@ import statistics
 import sys
 import time
 
-from brokers import Failed, free_port
+from brokers import Failed
 from clusters import HighwaterCluster, all_in_sync
 from fleet_brokers import brokers, cpu_seconds, cpu_share, crash, memory_mib, received_bytes, serving, settle, written_mb
 from fleet_clients import BLOCK_MESSAGES, VERSION, Clients, Telemetry, expect, handshake, random_kilobyte, request
@@ -232,30 +232,27 @@ def first_partition(cluster, topic):
 def fleet_cluster(bench):
     """E: copies of the log that a broker without a replica receives for idle subscribers. Highwater only."""
     bench.stop()
-    addresses = {node: f"127.0.0.1:{free_port()}" for node in range(1, CLUSTER_NODES + 1)}
-    cluster = HighwaterCluster(bench.options.highwater, bench.directory / "fleet-cluster", bench.load)
-    cluster.node_arguments = {node: ("--mqtt", address) for node, address in addresses.items()}
+    cluster = HighwaterCluster(bench, "fleet-cluster", count=CLUSTER_NODES, listeners=("kafka", "mqtt"))
     with contextlib.ExitStack() as stack:
-        stack.callback(shutil.rmtree, cluster.directory, ignore_errors=True)
-        stack.callback(cluster.stop)
+        stack.callback(cluster.discard)
         cluster.start()
-        clients = {node: stack.enter_context(Clients(address)) for node, address in addresses.items()}
+        clients = {node: stack.enter_context(Clients(broker.addresses["mqtt"])) for node, broker in cluster.nodes.items()}
         cluster.seconds_until(lambda status: len(status["brokers"]) == CLUSTER_NODES, limit=60)
         run(cluster.binary, "cluster", "status", "--wait", 60, "-b", cluster.bootstrap)
         clients[1].connect("first", "first").disconnect()
         cluster.seconds_until(all_in_sync, limit=60)
         messages, retained = (first_partition(cluster, topic) for topic in ("mqtt.messages", "__mqtt_retained"))
         # The leader of the retained messages reads the log for another purpose.
-        node = max(set(addresses) - {*messages["replicas"], retained["leader"]})
+        node = max(set(clients) - {*messages["replicas"], retained["leader"]})
         devices = range(CLUSTER_SUBSCRIBERS)
         subscribers = [clients[node].connect(f"device-{device}", command(device).topic) for device in devices]
         publisher, count = clients[messages["leader"]].connect("publisher"), scaled(bench, CLUSTER_MESSAGES)
-        telemetry, before = Telemetry(count, random_kilobyte), received_bytes(cluster.pids[node - 1])
+        telemetry, before = Telemetry(count, random_kilobyte), received_bytes(cluster.nodes[node].pid)
         size = telemetry.send(publisher, count)
         publisher.publish(*map(command, devices))
         for device, subscriber in zip(devices, subscribers):
             expect(subscriber, [command(device)])
-        bench.record("fleet_cluster", cluster, {"copies": (received_bytes(cluster.pids[node - 1]) - before) / size})
+        bench.record("fleet_cluster", cluster, {"copies": (received_bytes(cluster.nodes[node].pid) - before) / size})
 
 
 def fleet_retained(bench):

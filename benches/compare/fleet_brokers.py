@@ -48,7 +48,7 @@ class Mosquitto(mqtt.Mosquitto):
         """Makes mosquitto write its database, as it does every 30 minutes."""
         database = self.directory / "mosquitto.db"
         database.unlink(missing_ok=True)
-        os.kill(self.pid, signal.SIGUSR1)
+        self.process.send_signal(signal.SIGUSR1)
         eventually(database.exists, "mosquitto's database", 60, 0.01)
 
     def require_login(self, users, password):

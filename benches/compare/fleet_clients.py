@@ -6,7 +6,6 @@ import random
 import selectors
 import time
 
-import kafka  # noqa: F401 - puts the harness on the path
 from brokers import Failed
 from harness.checks import equal
 from harness.mqtt import wire

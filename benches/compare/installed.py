@@ -10,12 +10,10 @@ import time
 
 from brokers import Failed, Highwater, allocated_bytes, with_device_writes
 from clusters import FLAT, REPLICATED, HighwaterCluster, all_in_sync, started
-from journal_limits import SHAPES, through_journal
-from kafka import apache_kafka
-from mqtt import MqttHighwater
-
-# Importing `kafka` has put the harness on the path.
+from harness import apache_kafka
 from harness.loop_device import LoopDevice
+from journal_limits import SHAPES, through_journal
+from mqtt import MqttHighwater
 
 # The defaults of Kafka's Java producer.
 PRODUCER = ("--acks", "all", "--idempotent")
@@ -148,7 +146,7 @@ def installed_cluster(bench):
     bench.stop()
     size = journal_bytes(bench, SLOW_LOAD_WRAPS)
     for load in ("bulk", "keyed"):
-        cluster = HighwaterCluster(bench.options.highwater, bench.directory / "installed-3", bench.load)
+        cluster = HighwaterCluster(bench, "installed-3")
         with started(cluster):
             for case, configs in (("on", ()), ("off", cluster.no_sync)):
                 cluster.run("create-topics", case, "--partitions", LOADS[load][0], *REPLICATED, *configs)
@@ -177,7 +175,7 @@ def kill_under_load(bench, side, topic):
 def restart_journal(bench):
     """Restart after kill -9 under the keyed load, by default and with journal.bytes=0. Highwater only."""
     bench.stop()
-    side = Highwater(bench.options.highwater, bench.directory / "restart-journal", bench.load)
+    side = Highwater(bench, "restart-journal")
     for case, side.settings in bench.turns([("on", ()), ("off", ("journal.bytes=0",))]):
         try:
             side.start()
@@ -199,7 +197,7 @@ def device_writes(bench):
         pool, devices, loads = stack.enter_context(concurrent.futures.ThreadPoolExecutor()), {}, []
         for row, (rate, arguments) in DEVICE_LOADS.items():
             devices[row] = stack.enter_context(LoopDevice(bench.directory / row))
-            side = MqttHighwater(bench.options.highwater, bench.directory / row / "broker", bench.load)
+            side = MqttHighwater(bench, f"{row}/broker")
             # The broker's own log stays off the device.
             (devices[row].path / "data").mkdir()
             (side.directory / "data").symlink_to(devices[row].path / "data")

@@ -4,7 +4,8 @@ import contextlib
 import threading
 import urllib.request
 
-from brokers import Failed, Highwater, free_port
+from brokers import Failed, Highwater
+from harness.ports import reserve_port
 
 SCRAPE_INTERVAL_S = 1
 # The differences are small, so this row takes more bursts than the others.
@@ -41,12 +42,12 @@ def scraping(port):
 def metrics(bench):
     """Produce with a scrape every second, without one, and with --baseline on a build that has no counters."""
     bench.stop()
-    options, port = bench.options, free_port()
-    broker = Highwater(options.highwater, bench.directory / "metrics", bench.load)
-    broker.more_arguments = ("--http", f"127.0.0.1:{port}")
+    options, port = bench.options, reserve_port()
+    broker = Highwater(bench, "metrics")
+    broker.listeners["http"] = f"127.0.0.1:{port}"
     cases = {"scraped": broker, "unscraped": broker}
     if options.baseline:
-        cases["baseline"] = Highwater(options.baseline, bench.directory / "metrics-baseline", bench.load)
+        cases["baseline"] = Highwater(bench, "metrics-baseline", options.baseline)
 
     def burst(side):
         bench.fresh(side, "metrics", side.no_sync)
@@ -65,5 +66,4 @@ def metrics(bench):
                     bench.record(f"metrics_{load}_{case}", cases[case], figures)
     finally:
         for side in set(cases.values()):
-            side.stop()
-            side.wipe()
+            side.discard()

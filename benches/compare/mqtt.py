@@ -4,14 +4,14 @@ Every measurement gets a newly started broker, and the other broker does not run
 """
 
 import contextlib
-import getpass
 import os
 import resource
-import socket
-import subprocess
 import time
 
-from brokers import Broker, Failed, Highwater, free_port
+from brokers import Broker, Highwater
+from harness import mosquitto, nats
+from harness.ports import reserve_port
+from harness.process import Process
 
 # Parameters of the rows, as documented in docs/contributors/benchmarking.md.
 SUBSCRIBERS = 500
@@ -40,33 +40,22 @@ class MqttHighwater(Highwater):
     # The log cleaner compacts the records of new sessions once, within `log.cleaner.backoff.ms` (15 s).
     settle_seconds = 17
 
-    def __init__(self, binary, directory, load):
-        super().__init__(binary, directory, load)
-        self.mqtt = f"127.0.0.1:{free_port()}"
-        self.more_arguments = ("--mqtt", self.mqtt)
+    def __init__(self, bench, name):
+        super().__init__(bench, name)
+        self.mqtt = self.listeners["mqtt"] = f"127.0.0.1:{reserve_port()}"
 
 
 class Peer(Broker):
-    """Another MQTT broker. Subclasses provide the lines of its configuration file."""
+    """Another MQTT broker."""
 
-    def __init__(self, binary, directory, load):
-        super().__init__(directory, load)
-        self.binary = binary
-        self.lines = ()
+    def __init__(self, bench):
+        super().__init__(bench, self.side)
         self.mqtt = f"127.0.0.1:{self.port}"
 
     def start(self):
-        config = self.directory / "broker.conf"
-        config.write_text("\n".join([*self.configuration(), *self.lines, ""]))
-        with open(self.directory / "log", "ab") as log:
-            process = subprocess.Popen([self.binary, "-c", config], stdout=log, stderr=log)
-        self.pid = process.pid
-        deadline = time.monotonic() + 30
-        while process.poll() is None and time.monotonic() < deadline:
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port)):
-                return
-            time.sleep(0.01)
-        raise Failed(f"{self.side} did not start: {(self.directory / 'log').read_text()[-400:]}")
+        self.process = self.bench.add(self.configure())
+        self.process.spawn()
+        self.process.await_start()
 
 
 class Mosquitto(Peer):
@@ -74,27 +63,26 @@ class Mosquitto(Peer):
 
     side = "mosquitto"
     settle_seconds = 1
+    # Further lines of its configuration file.
+    lines = ()
 
-    def configuration(self):
-        return [f"listener {self.port} 127.0.0.1", "allow_anonymous true"]
+    def configure(self) -> Process:
+        return mosquitto.Mosquitto(self.directory, self.port, self.lines, self.bench.options.mosquitto)
 
     def persist(self):
         """Saves sessions at a clean stop and drops no queued message. The window to a client is Highwater's."""
-        # Started by root, mosquitto would change to a user that cannot write here.
-        self.lines = (f"user {getpass.getuser()}", "persistence true", f"persistence_location {self.directory}/",
-                      "max_queued_messages 1000000", "max_inflight_messages 128", "set_tcp_nodelay true",
+        self.lines = ("persistence true", "max_queued_messages 1000000", "max_inflight_messages 128", "set_tcp_nodelay true",
                       "connection_messages false")
 
 
 class Nats(Peer):
-    """One NATS server with JetStream, which its MQTT listener requires. By default it acknowledges without an fsync."""
+    """One NATS server. By default it acknowledges without an fsync."""
 
     side = "nats"
     jetstream = ()
 
-    def configuration(self):
-        return ["server_name: compare", f"listen: 127.0.0.1:{self.port + 1}", f'mqtt {{ listen: "{self.mqtt}" }}',
-                "jetstream {", f'store_dir: "{self.directory}"', *self.jetstream, "}"]
+    def configure(self) -> Process:
+        return nats.Nats(self.directory, self.port, self.jetstream, self.bench.options.nats)
 
 
 class NatsWithFsync(Nats):
@@ -109,9 +97,9 @@ def brokers(bench, persistent=False, kinds=(MqttHighwater, Mosquitto)):
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     ours, theirs = kinds
-    sides = [ours(bench.options.highwater, bench.directory / "highwater-mqtt", bench.load)]
+    sides = [ours(bench, "highwater-mqtt")]
     if bench.options.mosquitto:
-        sides.append(theirs(bench.options.mosquitto, bench.directory / "mosquitto", bench.load))
+        sides.append(theirs(bench))
         if persistent:
             sides[-1].persist()
     return sides
@@ -123,8 +111,7 @@ def started(side):
         side.start()
         yield
     finally:
-        side.stop()
-        side.wipe()
+        side.discard()
 
 
 def measure(bench, row, side, load, *arguments):
@@ -147,7 +134,7 @@ def mqtt_publish(bench):
     """QoS 1 from 50 publishers with 1 and with 20 messages in flight each: PUBACKs a second."""
     sides = brokers(bench)
     if bench.options.nats:
-        sides += [kind(bench.options.nats, bench.directory / kind.side, bench.load) for kind in (Nats, NatsWithFsync)]
+        sides += [Nats(bench), NatsWithFsync(bench)]
     for window in WINDOWS:
         for side in bench.turns(sides):
             os.sync()

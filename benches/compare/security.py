@@ -4,8 +4,9 @@ import subprocess
 import sys
 import time
 
-from brokers import Highwater, free_port
+from brokers import Highwater
 from clusters import FLAT
+from harness.ports import reserve_port
 
 ACL_COUNT = 10_000
 # The differences are small, so these rows take more and shorter bursts than the others.
@@ -19,7 +20,7 @@ def tls(bench):
     subprocess.run([bench.options.highwater, "secure", "init", files], check=True, capture_output=True)
     keystore = files / "keystore.pem"
     keystore.write_text((files / "server-key.pem").read_text() + (files / "server.pem").read_text())
-    ports = {side: free_port() for side in bench.sides}
+    ports = {side: reserve_port() for side in bench.sides}
 
     def burst(side, seconds):
         listener = ("--tls-port", ports[side], "--tls-ca", files / "ca.pem")
@@ -58,8 +59,7 @@ def tls(bench):
 def acls(bench):
     """One record per request without the authorizer, with one ACL and with 10,000; Highwater only."""
     bench.stop()
-    brokers = {count: Highwater(bench.options.highwater, bench.directory / f"acls-{count}", bench.load)
-               for count in (0, 1, ACL_COUNT)}
+    brokers = {count: Highwater(bench, f"acls-{count}") for count in (0, 1, ACL_COUNT)}
 
     def burst(broker):
         bench.fresh(broker, "requests", broker.no_sync)
@@ -78,5 +78,4 @@ def acls(bench):
             bench.record(f"acls_{count}", brokers[count], burst(brokers[count]))
     finally:
         for broker in brokers.values():
-            broker.stop()
-            broker.wipe()
+            broker.discard()

@@ -91,7 +91,7 @@ def packing(bench):
 
 def peer_bytes(cluster):
     """Returns the bytes that the open connections between the brokers have carried, in both directions."""
-    ports = " or ".join(f"sport = :{port + 1}" for port in cluster.ports)
+    ports = " or ".join(f"sport = :{port}" for port in cluster.peer_ports)
     sockets = subprocess.run(["ss", "-Htin", ports], capture_output=True, text=True, check=True).stdout
     return sum(int(count) for count in re.findall(r"bytes_(?:acked|received):(\d+)", sockets))
 
@@ -99,7 +99,7 @@ def peer_bytes(cluster):
 def replication(bench):
     """Bytes sent to each follower for zstd JSON logs, by default and with peer.compression=none. Highwater only."""
     for case, settings in bench.turns([("on", ()), ("off", ("peer.compression=none",))]):
-        cluster = HighwaterCluster(bench.options.highwater, bench.directory / "replication", bench.load, settings)
+        cluster = HighwaterCluster(bench, "replication", settings)
         with started(cluster):
             cluster.run("create-topics", "logs", *REPLICATED, *cluster.no_sync)
             cluster.run("start", "logs", "--all-partitions")

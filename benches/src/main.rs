@@ -83,7 +83,7 @@ enum Load {
     DeleteTopic(Target),
     /// Create ACLs, one of which allows an anonymous client to use the topic
     CreateAcls(acls::AclArguments),
-    /// Start a broker (or wait for one) and measure the time to its first acknowledged record
+    /// Wait for a starting broker and measure the time to its first acknowledged record
     Start(start::StartArguments),
     /// Print CPU time and memory of a process
     Usage {

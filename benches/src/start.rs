@@ -1,7 +1,6 @@
 //! Measures the time from broker startup to the first acknowledged record, and until every
 //! partition responds.
 
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use highwater_client::kafka::{Acks, OffsetSpec, ProducePipeline};
@@ -25,19 +24,15 @@ pub struct StartArguments {
     /// Timeout
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     limit_seconds: u64,
-    /// Command that starts the broker; if omitted, wait for a broker started elsewhere
-    #[arg(last = true)]
-    command: Vec<String>,
+    /// Count from this time of CLOCK_MONOTONIC, at which the caller started the broker [default: now]
+    #[arg(long, value_name = "NANOSECONDS")]
+    since_ns: Option<u64>,
 }
 
 pub fn run(load: &StartArguments) -> Result<Report, LoadError> {
     let bootstrap = &load.target.bootstrap;
-    let start = Instant::now();
+    let start = load.since_ns.map_or_else(Instant::now, instant_of);
     let elapsed_ms = || start.elapsed().as_secs_f64() * 1e3;
-    let child = match &load.command[..] {
-        [program, arguments @ ..] => Some(spawn(program, arguments)?),
-        [] => None,
-    };
     let address = resolve(bootstrap)?;
     load.retry(start, "an open port", || open(address))?;
     let connected_ms = elapsed_ms();
@@ -56,10 +51,6 @@ pub fn run(load: &StartArguments) -> Result<Report, LoadError> {
         .number("acknowledged_ms", acknowledged_ms, "ms")
         .number("answered_ms", elapsed_ms(), "ms")
         .count("partitions", topic.metadata.partitions.len() as u64);
-    // The broker outlives this program, so the report names its process id.
-    if let Some(child) = child {
-        report.count("pid", u64::from(child.id()));
-    }
     Ok(report)
 }
 
@@ -81,15 +72,14 @@ impl StartArguments {
     }
 }
 
-/// Starts `program` in the background, with this process's standard error.
-fn spawn(program: &str, arguments: &[String]) -> Result<Child, LoadError> {
-    let spawned = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::inherit())
-        .spawn();
-    spawned.map_err(LoadError::io("start the broker"))
+/// Converts a past time of `CLOCK_MONOTONIC`.
+fn instant_of(monotonic_ns: u64) -> Instant {
+    let mut now = libc::timespec::default();
+    // SAFETY: the call only writes to `now`.
+    let result = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut now) };
+    assert_eq!(result, 0, "the monotonic clock exists");
+    let now = Duration::new(now.tv_sec as u64, now.tv_nsec as u32);
+    Instant::now() - now.saturating_sub(Duration::from_nanos(monotonic_ns))
 }
 
 /// Sends one record to the topic's first partition and waits for its acknowledgement.
