@@ -114,7 +114,7 @@ class Launcher:
                 cluster.stop()
 
     def logs(self):
-        return [log for pattern in ("*.log", "*/kafka.log", "*/node-*/*.log") for log in sorted(self.directory.glob(pattern))]
+        return [log for pattern in ("*.log", "*/kafka.log", "*/mosquitto.log", "*/node-*/*.log") for log in sorted(self.directory.glob(pattern))]
 
     def report(self):
         """Returns the end of each log, and keeps the directory unless it is empty."""

@@ -1,12 +1,11 @@
 """Starts Highwater or mosquitto behind the same interface, `World`."""
 
-import getpass
 import tempfile
 from pathlib import Path
 
-from clients.cases.mqtt.mosquitto import MOSQUITTO
 from clients.cases.mqtt.world import World
-from harness.ports import accepts, reserve_port
+from harness import mosquitto
+from harness.ports import reserve_port
 
 
 class Mosquitto(World):
@@ -19,22 +18,15 @@ class Mosquitto(World):
         super().__init__(launcher, 1, None)
         self.port = reserve_port()
         directory = Path(tempfile.mkdtemp(prefix="mosquitto-", dir=launcher.directory))
-        # Without `user`, a mosquitto that root starts could not read the files of the case.
-        lines = [f"user {getpass.getuser()}", f"persistence_location {directory}/", "allow_anonymous true",
-                 f"listener {self.port} 127.0.0.1", *conf]
-        (directory / "mosquitto.conf").write_text("\n".join(lines) + "\n")
-        self.process = launcher.spawn(directory.name, MOSQUITTO, "-c", directory / "mosquitto.conf")
-        self.await_start()
+        self.process = launcher.add(mosquitto.Mosquitto(directory, self.port, conf))
+        self.start()
 
     def address(self, node=None):
         return f"127.0.0.1:{self.port}"
 
     def start(self):
         self.process.spawn()
-        self.await_start()
-
-    def await_start(self):
-        self.process.wait_for(lambda: accepts(self.address()), "mosquitto listens", pause_s=0.01)
+        self.process.await_start()
 
 
 def highwater(launcher, settings=None, count=1, listeners=("kafka", "mqtt", "http"), **options):
