@@ -66,6 +66,8 @@ def arguments():
                         help="the NATS server for mqtt_publish (default: that of tests/clients/setup --only nats, if any)")
     parser.add_argument("--journalled-ext4", action="store_true",
                         help="run on a new ext4 file system with a journal, on a loop device in --dir; needs root")
+    parser.add_argument("--slow-fsync", action="store_true",
+                        help="delay each fsync and synchronous write of the brokers by 1 ms, as on a cloud volume; omits NATS")
     parser.add_argument("--dir", help="data directory for both brokers (default: a temporary directory)")
     parser.add_argument("--rows", help=f"comma-separated rows (see --list) or groups of rows: {', '.join(GROUPS)}")
     parser.add_argument("--list", action="store_true", help="list the rows and exit")
@@ -106,8 +108,12 @@ def arguments():
         parser.error("--publish compares with Kafka")
     if options.publish and not options.from_json and not (options.mosquitto and options.nats):
         parser.error("--publish compares with mosquitto and NATS; tests/clients/setup --only nats installs both")
-    if options.publish and (options.quick or options.fleet_scale != 1 or options.journalled_ext4) and options.docs == ROOT / "docs":
-        parser.error("a quick run or one on a loop device must not replace the published page; name another directory with --docs")
+    is_unusual = options.quick or options.fleet_scale != 1 or options.journalled_ext4 or options.slow_fsync
+    if options.publish and is_unusual and options.docs == ROOT / "docs":
+        parser.error("a shortened run or one on a modified disk must not replace the published page; name another directory with --docs")
+    if options.slow_fsync:
+        # A Go program makes its system calls without the C library, so it would not be delayed.
+        options.nats = None
     if options.publish or options.from_json is True:
         options.json = options.json or options.docs / "users/benchmarks/results.json"
     return options

@@ -2,12 +2,13 @@
 
 import contextlib
 import os
+import pathlib
 import sys
 import time
 
 from brokers import Baseline, Highwater, Load
 from clusters import FLAT
-from harness.process import Process
+from harness.process import Process, run
 from kafka import Kafka
 
 # Parameters of the produce rows, as documented in docs/contributors/benchmarking.md.
@@ -39,6 +40,12 @@ class Bench:
         self.launcher = launcher
         self.directory = directory
         self.load = Load(options.load)
+        # The additional environment of all brokers.
+        self.variables = {}
+        if options.slow_fsync:
+            library = launcher.directory.resolve() / "slow_fsync.so"
+            run("cc", "-std=c23", "-O2", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("slow_fsync.c"))
+            self.variables["LD_PRELOAD"] = str(library)
         self.sides = [Highwater(self, "highwater")]
         if options.baseline:
             self.sides.append(Baseline(self, "baseline", options.baseline))
@@ -47,7 +54,8 @@ class Bench:
         self.measurements = []
 
     def add(self, process: Process) -> Process:
-        """Makes the process of a broker end with this run."""
+        """Gives the process of a broker the environment of this run, and makes it end with the run."""
+        process.variables |= self.variables
         return self.launcher.add(process)
 
     def record(self, row, side, figures):

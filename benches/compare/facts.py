@@ -70,7 +70,7 @@ def gather(options, directory):
         "cpu": first("/proc/cpuinfo", "model name"),
         "cores": os.cpu_count(),
         "memory_gib": round(memory_gib, 1),
-        "file_system": file_system(directory),
+        "file_system": file_system(directory) + (", each fsync delayed by 1 ms" if options.slow_fsync else ""),
         "disk_free_gb": round(shutil.disk_usage(directory).free / 1e9),
         "kernel": platform.release().split("-")[0],
         "load_average": [round(load, 1) for load in os.getloadavg()],
