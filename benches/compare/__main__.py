@@ -36,7 +36,9 @@ from run import Run
 
 # Sizes for --smoke.
 SMOKE = {"seconds": 0.3, "burst_mb": 1000, "read_mb": 100, "logs_mb": 40, "restart_mb": 70, "pairs": 1, "deletion_mib": 64,
-         "behind_mb": 50, "compaction_mb": 20, "journal_mib": 4, "device_seconds": 5, "steady_seconds": 2, "fleet_scale": 0.01}
+         "behind_mb": 50, "compaction_mb": 20, "journal_mib": 4, "device_seconds": 5, "steady_seconds": 2, "fleet_scale": 0.01,
+         "sustained_seconds": 1}
+SUSTAINED_SECONDS = 60
 # Names that stand for several rows.
 GROUPS = {"default": rows.DEFAULT, "more": rows.MORE, "mqtt": mqtt.ROWS, "fleet": fleet.ROWS}
 CLIENTS = pathlib.Path(os.environ.get("HIGHWATER_CLIENTS") or pathlib.Path.home() / ".cache/highwater-clients")
@@ -71,9 +73,11 @@ def arguments():
     parser.add_argument("--dir", help="data directory for both brokers (default: a temporary directory)")
     parser.add_argument("--rows", help=f"comma-separated rows (see --list) or groups of rows: {', '.join(GROUPS)}")
     parser.add_argument("--list", action="store_true", help="list the rows and exit")
-    parser.add_argument("--quick", action="store_true", help="shorter and fewer bursts")
+    parser.add_argument("--quick", action="store_true", help="shorter and fewer measurements")
     parser.add_argument("--smoke", action="store_true", help="tiny sizes and a cold Kafka, to check that rows work")
     parser.add_argument("--seconds", type=float, help="duration of one burst (default: 3, or 1.5 with --quick)")
+    parser.add_argument("--sustained-seconds", type=float,
+                        help=f"duration of a sustained load; 0 measures only the bursts (default: {SUSTAINED_SECONDS}, or 10 with --quick)")
     parser.add_argument("--burst-mb", type=int, default=8000, help="maximum MB per burst")
     parser.add_argument("--pairs", type=int, help="measurements of each broker in a row (default: 3, or 2 with --quick)")
     parser.add_argument("--read-mb", type=int, default=1000, help="MB in the topics of the fetch rows")
@@ -83,7 +87,7 @@ def arguments():
     parser.add_argument("--compaction-mb", type=int, default=1000,
                         help="MB of values in the compaction row, with 1,000 keys per MB")
     parser.add_argument("--journal-mib", type=int, default=256,
-                        help="size of a full journal; a burst with default settings writes a multiple of it")
+                        help="size of a full journal; warm-ups and some optional rows write a multiple of it")
     parser.add_argument("--device-seconds", type=int, default=300, help="time for which device writes are counted")
     parser.add_argument("--steady-seconds", type=int, default=180, help="duration of the writes in compressed_steady")
     parser.add_argument("--fleet-scale", type=float,
@@ -101,6 +105,8 @@ def arguments():
         parser.set_defaults(quick=True, **SMOKE)
     options = parser.parse_args()
     options.seconds = options.seconds or (1.5 if options.quick else 3.0)
+    if options.sustained_seconds is None:
+        options.sustained_seconds = 10 if options.quick else SUSTAINED_SECONDS
     options.pairs = options.pairs or (2 if options.quick else 3)
     options.fleet_scale = options.fleet_scale or (0.1 if options.quick else 1)
     options.kafka = options.kafka and not options.baseline
@@ -108,8 +114,8 @@ def arguments():
         parser.error("--publish compares with Kafka")
     if options.publish and not options.from_json and not (options.mosquitto and options.nats):
         parser.error("--publish compares with mosquitto and NATS; tests/clients/setup --only nats installs both")
-    is_unusual = options.quick or options.fleet_scale != 1 or options.journalled_ext4 or options.slow_fsync
-    if options.publish and is_unusual and options.docs == ROOT / "docs":
+    is_shortened = options.quick or options.fleet_scale != 1 or options.sustained_seconds < SUSTAINED_SECONDS
+    if options.publish and (is_shortened or options.journalled_ext4 or options.slow_fsync) and options.docs == ROOT / "docs":
         parser.error("a shortened run or one on a modified disk must not replace the published page; name another directory with --docs")
     if options.slow_fsync:
         # A Go program makes its system calls without the C library, so it would not be delayed.

@@ -21,7 +21,8 @@ class Failed(Exception):
 
 # On both brokers. With the default of a minute, a deleted topic would be written back during later bursts.
 PROMPT_DELETION = "log.segment.delete.delay.ms=500"
-DELETE_SECONDS_MAX = 180
+# A sustained load leaves tens of GB, and Highwater paces its deletions.
+DELETE_SECONDS_MAX = 600
 
 
 def allocated_bytes(directory):

@@ -59,7 +59,8 @@ def file_system(directory):
 
 def gather(options, directory):
     memory_gib = int(first("/proc/meminfo", "MemTotal").split()[0]) / 1024 / 1024
-    sizes = ("nice", "seconds", "burst_mb", "pairs", "read_mb", "logs_mb", "restart_mb", "journal_mib", "deletion_mib", "fleet_scale")
+    sizes = ("nice", "seconds", "sustained_seconds", "burst_mb", "pairs", "read_mb", "logs_mb", "restart_mb", "journal_mib",
+             "deletion_mib", "fleet_scale")
     return {
         "date": datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
         "commit": commit(),

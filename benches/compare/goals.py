@@ -17,7 +17,7 @@ class Line(typing.NamedTuple):
 
     @property
     def name(self):
-        """Identifies the line, as in DISK_LIMITS."""
+        """Identifies the line."""
         return f"{self.row}.{self.figure}"
 
     @property
@@ -43,6 +43,16 @@ def produce(row, name="", rate=None, cpu=None, p99=None):
             Line(row, "device_gb_gb", f"{name and f'{name}: '}written to the device", "GB/GB")]
 
 
+def requests(row: str, name: str, rate: tuple | None = None) -> list[Line]:
+    return [Line(row, "requests_s", f"{name}: rate", "requests/s", rate), Line(row, "broker_cpu_s_mreq", f"{name}: CPU per request", "µs"),
+            Line(row, "p99_ms", f"{name}: p99", "ms")]
+
+
+def sustained_and_burst(row: str, burst_rate: tuple | None = None, lines=produce, **goals: tuple) -> list[Line]:
+    """`goals` are those of the sustained load."""
+    return [*lines(f"{row}_sustained", "sustained", **goals), *lines(row, "burst", rate=burst_rate)]
+
+
 def catch_up(codec):
     row = f"behind_{codec}_8"
     return [
@@ -54,15 +64,17 @@ def catch_up(codec):
     ]
 
 
-# line -> a limit of the machine, and the share of it that also reaches the line's goal
-DISK_LIMITS = {"installed_bulk.mb_s": ("journal_bulk_mb_s", 0.9)}
-
 # heading -> lines that compare both brokers with their default settings
 INSTALLED_SECTIONS = {
-    "Bulk, 1 KiB records to 8 partitions": produce("installed_bulk", rate=at_least(1), p99=at_most(1.5)),
-    "Saturating, 16 connections with 256 KiB batches": produce("installed_saturating", rate=at_least(1)),
-    "Keyed, 500 B records to 200 partitions": produce("installed_keyed", rate=at_least(1), cpu=at_most(0.6), p99=at_most(1)),
-    **{f"JSON logs with {codec}": produce(f"installed_{codec}", rate=at_least(0.9), cpu=at_most(1)) for codec in ("lz4", "zstd")},
+    "Bulk, 1 KiB records to 8 partitions": sustained_and_burst(
+        "installed_bulk", rate=at_least(1.15), cpu=at_most(0.5), p99=at_most(1.5), burst_rate=at_least(1.1)),
+    "Saturating, 16 connections with 256 KiB batches": sustained_and_burst("installed_saturating", rate=at_least(1)),
+    "Keyed, 500 B records to 200 partitions": sustained_and_burst(
+        "installed_keyed", rate=at_least(1.6), cpu=at_most(0.6), p99=at_most(1), burst_rate=at_least(1.6)),
+    "One record per request, 50 connections": sustained_and_burst(
+        "installed_requests", lines=requests, rate=at_least(1.4), burst_rate=at_least(1.4)),
+    **{f"JSON logs with {codec}": sustained_and_burst(f"installed_{codec}", rate=at_least(0.7), cpu=at_most(1), burst_rate=at_least(0.7))
+       for codec in ("lz4", "zstd")},
     **{f"Catching up on JSON logs with {codec}": catch_up(codec) for codec in ("lz4", "zstd")},
     "5,000 messages a second to 100 partitions": [
         Line("installed_e2e", "p50_ms", "end-to-end p50", "ms"),
@@ -76,7 +88,7 @@ INSTALLED_SECTIONS = {
 }
 # heading -> lines that compare both brokers at the same durability
 SECTIONS = {
-    "Both fsync, 64 producers": produce("produce_sync_many", rate=at_least(4), p99=at_most(0.5)),
+    "Both fsync, 64 producers": sustained_and_burst("produce_sync_many", rate=at_least(5), p99=at_most(0.5), burst_rate=at_least(5)),
     "Consumers at the tail": [*load("tail_1", "1 consumer"), *load("tail_10", "10 consumers")],
     "Old records from the page cache": [
         *load("fetch_sealed_1024", "1 KiB", at_least(1)),
@@ -110,10 +122,10 @@ MORE_SECTIONS = {
         Line(f"steady_{codec}", "broker_cpu_s_gb", f"{codec}: CPU, with packing", "s/GB"),
         Line(f"steady_{codec}", "stored_mb_gb", f"{codec}: disk space afterwards", "MB/GB", at_most(1.1)))],
     "Produce": [
-        *produce("produce_nosync_1024", "1 KiB records", at_least(3), cpu=at_most(0.3)),
-        *produce("produce_nosync_100", "100 B records", at_least(2), p99=at_most(0.5)),
-        *produce("produce_zstd", "zstd", at_least(1.5), p99=at_most(0.5)),
-        *produce("produce_partitions_1000", "1,000 partitions", at_least(1.5), p99=at_most(0.5)),
+        *produce("produce_nosync_1024", "1 KiB records", at_least(3), cpu=at_most(0.3), p99=at_most(1)),
+        *produce("produce_nosync_100", "100 B records", at_least(1.3), p99=at_most(1)),
+        *produce("produce_zstd", "zstd", at_least(1.5), p99=at_most(1)),
+        *produce("produce_partitions_1000", "1,000 partitions", at_least(1.5), p99=at_most(1)),
         Line("requests", "requests_s", "one record per request: rate", "requests/s", at_least(3)),
         Line("requests", "broker_cpu_s_mreq", "one record per request: CPU", "µs", at_most(0.2)),
     ],

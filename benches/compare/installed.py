@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import os
 import re
+import shutil
 import subprocess
 import sys
 import time
@@ -22,6 +23,7 @@ LOADS = {
     "bulk": (8, ("--batch-bytes", 16384)),
     "keyed": (200, ("--record-bytes", 500, "--batch-bytes", 2200, "--keyed", 50)),
     "saturating": (8, ("--batch-bytes", 256 << 10, "--connections", 16)),
+    "requests": (8, ("--record-bytes", 100, "--batch-bytes", 0, "--connections", 50, "--in-flight", 1)),
     "many": (32, ("--batch-bytes", 16384, "--connections", 64, "--in-flight", 1)),
     # The Java producer's batch.size of 16 KiB counts compressed bytes, with a margin of 5 %.
     "lz4": (8, ("--logs", "--codec", "lz4", "--batch-bytes", 63 << 10)),
@@ -41,9 +43,11 @@ E2E_PARTITIONS = 100
 # Kafka serves a connection's requests one at a time, and cannot keep up with a request for each message on two cores.
 E2E_LOAD = ("--rate", 5000, "--per-request", 5)
 
-# A burst writes this many times the largest journal, so that its rate includes reclaiming the journal.
-WRAPS, SLOW_LOAD_WRAPS, RESTART_WRAPS = 4, 3, 2
+# A load that is limited by size writes this many times the largest journal, so that it includes reclaiming the journal.
+WARM_WRAPS, SLOW_LOAD_WRAPS, RESTART_WRAPS = 4, 3, 2
 BURST_SECONDS_MAX = 20
+# The share of the free disk space that a sustained load may fill. The rest is for framing and packed copies.
+DISK_SHARE_MAX = 0.8
 # Kafka's latency settles later than its CPU cost.
 WARM_PASSES, E2E_WARM_PASSES = range(4, 9), range(8, 11)
 WARM_PASS_SECONDS = 3
@@ -54,7 +58,8 @@ def journal_bytes(bench, wraps):
 
 
 def burst(side, topic, load, size, seconds=BURST_SECONDS_MAX):
-    return side.measured("produce", topic, *PRODUCER, *LOADS[load][1], "--warmup", 0, "--seconds", seconds, "--bytes", size)
+    return side.measured("produce", topic, *PRODUCER, *LOADS[load][1], "--warmup", 0, "--seconds", seconds, "--bytes", size,
+                         limit=seconds + 600)
 
 
 def warm_up(bench, side, run, passes=WARM_PASSES):
@@ -67,44 +72,66 @@ def warm_up(bench, side, run, passes=WARM_PASSES):
     print(f"   warm {side.side}: CPU s/M records {costs}", file=sys.stderr, flush=True)
 
 
-def long_bursts(bench, row, load, sync=None):
-    """Measures `load` in turns, each on a new topic."""
+def sustained(bench, side, topic: str, load: str) -> dict[str, float]:
+    """Fails rather than report a load that the disk's size has cut short."""
+    size = int(shutil.disk_usage(bench.directory).free * DISK_SHARE_MAX)
+    figures = burst(side, topic, load, size, bench.options.sustained_seconds)
+    if figures["seconds"] < bench.options.sustained_seconds and figures["total_bytes"] >= size:
+        raise Failed(f"{side.side} wrote {size / 1e9:.1f} GB in {figures['seconds']} s, and the disk has no room for more; "
+                     "use a larger one with --dir, or lower --sustained-seconds")
+    return figures
+
+
+def burst_and_sustained(bench, row, load, sync=None):
+    """Measures bursts of `load` in turns as `row`, and then the sustained load as `row`_sustained. Each has a new topic."""
     bench.running()
-    partitions, size = LOADS[load][0], journal_bytes(bench, WRAPS)
+
+    def topic(side):
+        return bench.topic([side], row, sync=sync, partitions=LOADS[load][0])
+
     for side in bench.sides:
-        with bench.topic([side], row, sync=sync, partitions=partitions):
-            warm_up(bench, side, lambda seconds: burst(side, row, load, size, seconds))
+        with topic(side):
+            warm_up(bench, side, lambda seconds: burst(side, row, load, journal_bytes(bench, WARM_WRAPS), seconds))
     for side in bench.turns():
-        with bench.topic([side], row, sync=sync, partitions=partitions):
-            bench.record(row, side, with_device_writes(bench.directory, lambda: burst(side, row, load, size)))
+        with topic(side):
+            bench.record(row, side, with_device_writes(
+                bench.directory, lambda: burst(side, row, load, bench.options.burst_mb * 1_000_000, bench.options.seconds)))
         if side.side == "kafka" and load in SHAPES:
             through_journal(bench, load)
+    for side in bench.turns() if bench.options.sustained_seconds else ():
+        with topic(side):
+            bench.record(f"{row}_sustained", side, with_device_writes(bench.directory, lambda: sustained(bench, side, row, load)))
 
 
 def installed_bulk(bench):
     """Default settings: 8 partitions, 1 KiB records, one 16 KiB batch per request."""
-    long_bursts(bench, "installed_bulk", "bulk")
+    burst_and_sustained(bench, "installed_bulk", "bulk")
 
 
 def installed_saturating(bench):
     """Default settings: the bulk load from 16 connections, in batches of 256 KiB."""
-    long_bursts(bench, "installed_saturating", "saturating")
+    burst_and_sustained(bench, "installed_saturating", "saturating")
 
 
 def installed_keyed(bench):
     """Default settings: 200 partitions, keyed 500 B records, 50 batches of 2 KiB per request."""
-    long_bursts(bench, "installed_keyed", "keyed")
+    burst_and_sustained(bench, "installed_keyed", "keyed")
+
+
+def installed_requests(bench) -> None:
+    """Default settings: one 100 B record per request, 50 connections with one request in flight each."""
+    burst_and_sustained(bench, "installed_requests", "requests")
 
 
 def installed_compressed(bench):
     """Default settings: the bulk load with JSON logs, in batches of 16 KiB after compression with lz4 and zstd."""
     for codec in ("lz4", "zstd"):
-        long_bursts(bench, f"installed_{codec}", codec)
+        burst_and_sustained(bench, f"installed_{codec}", codec)
 
 
 def produce_sync_many(bench):
     """Both brokers fsync before the acknowledgement: 64 producers with one request each, 32 partitions."""
-    long_bursts(bench, "produce_sync_many", "many", sync=True)
+    burst_and_sustained(bench, "produce_sync_many", "many", sync=True)
 
 
 def latency(side, topic, seconds):

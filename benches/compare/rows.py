@@ -273,8 +273,8 @@ def restart(bench):
 
 # The default rows. Those that share one warm Kafka are adjacent.
 DEFAULT = (machine, journal_limits, start, mqtt.mqtt_publish, fleet.fleet_storm, installed.installed_bulk,
-           installed.installed_saturating, installed.installed_keyed, installed.installed_compressed, compressed.compressed_catch_up,
-           installed.installed_e2e, installed.produce_sync_many,
+           installed.installed_saturating, installed.installed_keyed, installed.installed_requests, installed.installed_compressed,
+           compressed.compressed_catch_up, installed.installed_e2e, installed.produce_sync_many,
            tail, fetch, fetch_shared, tls, deletion, eviction_limit)
 # The optional rows of docs/users/benchmarks.md.
 MORE = (replication, restart, installed.device_writes, installed.restart_journal, installed.installed_cluster,

@@ -34,7 +34,7 @@ class Run:
         if step not in self.steps or "error" in self.steps[step]:
             return False
         then, now = self.runs[self.steps[step]["run"]], self.runs[self.name]
-        return all(then[key] == now[key] for key in ("binary_sha256", "cpu", "file_system", "seconds", "pairs"))
+        return all(then.get(key) == now[key] for key in ("binary_sha256", "cpu", "file_system", "seconds", "sustained_seconds", "pairs"))
 
     def step(self, bench, step):
         """Runs a row and replaces its earlier results. A failure is recorded, and does not end the run."""

@@ -131,7 +131,7 @@ MQTT_LINES = [
     ("mqtt_fan_out", "broker_cpu_s_mrec", "the same: broker CPU", "s/M deliveries", None),
     ("mqtt_fan_out", "generator_cpu_s_mrec", "the same: (generator's CPU)", "s/M deliveries", None),
     *[(f"mqtt_publish_{window}", "messages_s", f"QoS 1, 50 publishers, {window} in flight each: rate", "messages/s",
-       ("ratio", ">=", 0.5)) for window in mqtt.WINDOWS],
+       ("ratio", ">=", 1 if window == 1 else 0.5)) for window in mqtt.WINDOWS],
     ("mqtt_idle", "connected_kib", "idle connection: memory (RssAnon)", "KiB", ("value", "<=", 4)),
     ("mqtt_idle", "subscribed_kib", "the same, with one subscription", "KiB", ("value", "<=", 4)),
     ("mqtt_idle", "broker_cpu_us", "the same: broker CPU to connect and subscribe", "us", None),
@@ -339,12 +339,6 @@ def judge(result, line, columns=None):
     subject, operator, bound = line.goal
     goal = f"{operator} {bound}" + {"ratio": "x", "difference": " more", "value": ""}[subject]
     is_reached = is_met(line.goal, ours, theirs)
-    if line.name in goals.DISK_LIMITS:
-        figure, share = goals.DISK_LIMITS[line.name]
-        limit = [one[figure] for one in result["measurements"]
-                 if figure in one and result["steps"][one["step"]]["run"] == run_of(result, line.row)]
-        goal += f", or {share} of the disk's limit" + (f" of {cell(limit)}" if limit else "")
-        is_reached = is_met(goals.at_least(share), ours, limit) or is_reached
     return [goal, {True: "reached", False: "missed", None: "not measured"}[is_reached]]
 
 
@@ -398,7 +392,8 @@ def markdown(result):
     """Renders the tables and the run details as Markdown."""
     lines = [
         *(f"Run {name}: load average at the start {facts['load_average']}, nice {facts['nice']}. Bursts of {facts['seconds']} s "
-          f"or {facts['burst_mb']} MB, {facts['pairs']} pairs; median (least-most)." for name, facts in result["runs"].items()),
+          f"or {facts['burst_mb']} MB, sustained loads of {facts.get('sustained_seconds', 0)} s, {facts['pairs']} pairs; median (least-most)."
+          for name, facts in result["runs"].items()),
         *run_table(result),
         *goal_table(result, goals.BROKER_LINES if kafka_peer(result) == "Kafka" else [], "Kafka"),
         *goal_table(result, goals.ON_OFF_LINES, "off", "on"),

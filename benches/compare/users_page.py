@@ -10,18 +10,19 @@ from table import both, cell, cells, comparison, mqtt_publish_table, number, ori
 
 # the first row of a table -> what the table measures
 WORKLOADS = {
-    "installed_bulk": "Four connections send batches of 16 KiB as fast as the broker acknowledges them. Highwater writes such small batches twice: "
-                      "to its [journal](../operators/operations.md#the-journal), and to the log.",
-    "installed_saturating": "The same records, with more connections and larger batches, to find the highest rate.",
-    "installed_keyed": "The keys spread the records over many partitions, so each request has 50 small batches.",
-    "installed_lz4": "The producers of the bulk load send compressed batches. Kafka stores them as they are. Highwater decompresses them, "
-                     "writes the records, and [compresses them again](compression.md) in the background.",
+    "installed_bulk_sustained": "Four connections send batches of 16 KiB as fast as the broker acknowledges them. Highwater writes such small batches twice: "
+                                "to its [journal](../operators/operations.md#the-journal), and to the log.",
+    "installed_saturating_sustained": "The same records, with more connections and larger batches, to find the highest rate.",
+    "installed_keyed_sustained": "The keys spread the records over many partitions, so each request has 50 small batches.",
+    "installed_requests_sustained": "Each connection sends one record of 100 B, and waits for its acknowledgement before it sends the next.",
+    "installed_lz4_sustained": "The producers of the bulk load send compressed batches. Kafka stores them as they are. Highwater decompresses them, "
+                               "writes the records, and [compresses them again](compression.md) in the background.",
     "behind_lz4_8_two": "Consumers that have fallen behind read a compressed topic from its start. Only the Java consumer decompresses what it gets, "
                         "as an application must. The other rows show how fast the broker can send.",
     "installed_e2e": "A light, steady load of 100 B messages, with one consumer.",
     "start": "The broker starts with an empty data directory. The memory is its resident size five seconds later.",
-    "produce_sync_many": "Each producer waits for the acknowledgement of one 16 KiB batch before it sends the next. Kafka has `flush.messages=1`, "
-                         "so that it also fsyncs before it acknowledges.",
+    "produce_sync_many_sustained": "Each producer waits for the acknowledgement of one 16 KiB batch before it sends the next. Kafka has `flush.messages=1`, "
+                                   "so that it also fsyncs before it acknowledges.",
     "tail_1": "A producer writes 40 MB/s, and each consumer reads every record as it arrives. The CPU time includes the producer's requests.",
     "fetch_sealed_1024": "Consumers read older, uncompressed records that the operating system still has in memory. Kafka sends its files unchanged. "
                          "Highwater verifies and encodes each record, which costs more the smaller the records are.",
@@ -171,6 +172,8 @@ def page(result):
         "|---|---|",
         "| rate, MB/s | The megabytes of record values per second, counted before compression. |",
         "| CPU, s/GB | The seconds of CPU time that the broker uses for each gigabyte of values. The clients' CPU time is not included. |",
+        "| sustained | A load of a minute or more. It includes writing the page cache back to the disk, and Highwater's background compression. |",
+        "| burst | The same load for a few seconds, starting from an idle disk. Kafka's records can stay in memory for that long. |",
         "| p50, p90, p99 | Percentiles of latency. A p99 of 5 ms means that 99 of 100 requests take at most 5 ms. |",
         "| acknowledgement | The time from sending a request to its response, while the producers send as fast as they can. |",
         "| end-to-end | The time from when a message is due to be sent until a consumer has it. |",
