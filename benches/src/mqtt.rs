@@ -1,5 +1,5 @@
 //! Workloads for any MQTT broker. All clients use MQTT 3.1.1, with a clean session except in
-//! [`sessions`] and [`sensor`].
+//! [`sessions`], in [`sensor`] and for the subscribers of [`publish`].
 
 mod client;
 mod e2e;
@@ -34,7 +34,7 @@ pub struct MqttArguments {
 enum MqttLoad {
     /// Publish at QoS 0 to many subscribers and count the deliveries
     FanOut(fan_out::FanOutArguments),
-    /// Publish at QoS 1 from many clients and count the acknowledgements
+    /// Publish at QoS 1 from many clients and count the acknowledgements or the deliveries
     Publish(publish::PublishArguments),
     /// Measure the memory of idle connections in a newly started broker
     Idle(idle::IdleArguments),

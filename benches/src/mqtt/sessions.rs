@@ -133,25 +133,41 @@ fn publish_backlog(load: &SessionArguments, common: Common) -> Result<(), LoadEr
     client.disconnect()
 }
 
-/// Acknowledges the messages of each read with one write.
 fn read_backlog(client: &mut Client, count: u64) -> Result<(), LoadError> {
-    let (mut expected, mut acks) = (0, BytesMut::new());
-    while expected < count {
-        acks.clear();
+    let mut inbox = Inbox::default();
+    while inbox.received < count {
+        inbox.receive(client)?;
+    }
+    Ok(())
+}
+
+/// The QoS 1 messages of one subscriber, whose payloads start with their number from 0.
+#[derive(Default)]
+pub struct Inbox {
+    pub received: u64,
+    acks: BytesMut,
+}
+
+impl Inbox {
+    /// Reads once, and acknowledges the messages with one write.
+    ///
+    /// # Errors
+    /// [`LoadError::OutOfOrder`] if a message is skipped, repeated or reordered.
+    pub fn receive(&mut self, client: &mut Client) -> Result<(), LoadError> {
+        self.acks.clear();
         client.receive_each(|packet| {
             let position = payload(packet)?.first_chunk().copied();
             let received = position.map_or(u64::MAX, u64::from_be_bytes);
-            if received != expected {
+            if received != self.received {
                 return Err(LoadError::OutOfOrder {
-                    what: "backlog message",
-                    expected,
+                    what: "message",
+                    expected: self.received,
                     received,
                 });
             }
-            expected += 1;
-            encode_puback(packet, &mut acks)
+            self.received += 1;
+            encode_puback(packet, &mut self.acks)
         })?;
-        client.send(&acks)?;
+        client.send(&self.acks)
     }
-    Ok(())
 }
