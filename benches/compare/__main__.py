@@ -1,4 +1,4 @@
-"""Benchmarks Highwater against Apache Kafka, mosquitto and NATS; docs/contributors/benchmarking.md describes the method.
+"""Benchmarks Highwater against Apache Kafka, mosquitto, NATS and RabbitMQ; docs/contributors/benchmarking.md describes the method.
 
     cargo build --release -p highwater -p highwater-benches
     python3 benches/compare --publish                 # measures, and writes docs/users/benchmarks.md
@@ -66,6 +66,9 @@ def arguments():
                         help="the broker that the MQTT rows compare with (default: the installed one, if any)")
     parser.add_argument("--nats", type=program, default=shutil.which(CLIENTS / "bin/nats-server"),
                         help="the NATS server for mqtt_publish (default: that of tests/clients/setup --only nats, if any)")
+    parser.add_argument("--rabbitmq", type=lambda name: name and pathlib.Path(name).resolve(),
+                        default=CLIENTS / "rabbitmq" if (CLIENTS / "rabbitmq").exists() else None,
+                        help="the conda environment of RabbitMQ for mqtt_deliver (default: that of tests/clients/setup --only rabbitmq, if any)")
     parser.add_argument("--journalled-ext4", action="store_true",
                         help="run on a new ext4 file system with a journal, on a loop device in --dir; needs root")
     parser.add_argument("--slow-fsync", action="store_true",
@@ -112,8 +115,8 @@ def arguments():
     options.kafka = options.kafka and not options.baseline
     if options.publish and not options.kafka:
         parser.error("--publish compares with Kafka")
-    if options.publish and not options.from_json and not (options.mosquitto and options.nats):
-        parser.error("--publish compares with mosquitto and NATS; tests/clients/setup --only nats installs both")
+    if options.publish and not options.from_json and not (options.mosquitto and options.nats and options.rabbitmq):
+        parser.error("--publish compares with mosquitto, NATS and RabbitMQ; run tests/clients/setup with --only nats and with --only rabbitmq")
     is_shortened = options.quick or options.fleet_scale != 1 or options.sustained_seconds < SUSTAINED_SECONDS
     if options.publish and (is_shortened or options.journalled_ext4 or options.slow_fsync) and options.docs == ROOT / "docs":
         parser.error("a shortened run or one on a modified disk must not replace the published page; name another directory with --docs")

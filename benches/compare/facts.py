@@ -9,6 +9,7 @@ import shutil
 import subprocess
 
 import kafka
+from harness import rabbitmq
 
 
 def first(path, prefix):
@@ -68,6 +69,7 @@ def gather(options, directory):
         "kafka": kafka_name(options),
         "mosquitto": mosquitto_name(options),
         "nats": options.nats and output(options.nats, "--version").replace("nats-server: v", "NATS "),
+        "rabbitmq": options.rabbitmq and f"RabbitMQ {rabbitmq.version(options.rabbitmq)}",
         "cpu": first("/proc/cpuinfo", "model name"),
         "cores": os.cpu_count(),
         "memory_gib": round(memory_gib, 1),

@@ -1,4 +1,4 @@
-"""The MQTT rows: Highwater with its defaults beside mosquitto, which has persistence in the session rows only, and NATS.
+"""The MQTT rows: Highwater with its defaults beside mosquitto, which has persistence in the session rows only, NATS and RabbitMQ.
 
 Every measurement gets a newly started broker, and the other broker does not run meanwhile.
 """
@@ -9,7 +9,8 @@ import resource
 import time
 
 from brokers import Broker, Highwater
-from harness import mosquitto, nats
+from harness import mosquitto, nats, rabbitmq
+from harness.checks import equal
 from harness.ports import reserve_port
 from harness.process import Process
 
@@ -32,6 +33,8 @@ PROBED_SESSIONS = 16
 IDLE_SECONDS = 5
 
 WARMUP_SECONDS = 0.3
+# RabbitMQ loads and compiles its modules at their first use.
+DELIVERY_WARMUP_SECONDS = 1
 
 
 class MqttHighwater(Highwater):
@@ -90,6 +93,24 @@ class NatsWithFsync(Nats):
     jetstream = ("sync_interval: always",)
 
 
+class RabbitMq(Peer):
+    """One RabbitMQ node. Each stored session has a quorum queue, which fsyncs a message before its PUBACK."""
+
+    side = "rabbitmq"
+
+    def configure(self) -> Process:
+        """The window to a client is Highwater's. Source: https://www.rabbitmq.com/docs/mqtt#quorum-queues"""
+        conf = ("mqtt.durable_queue_type = quorum", "mqtt.prefetch = 128")
+        node = rabbitmq.RabbitMq(self.directory, self.port, conf, self.bench.options.rabbitmq)
+        self.bench.add(node.epmd).spawn()
+        return node
+
+    def discard(self) -> None:
+        if self.process and self.process.epmd.is_alive():
+            self.process.epmd.kill()
+        super().discard()
+
+
 def brokers(bench, persistent=False, kinds=(MqttHighwater, Mosquitto)):
     """Stops the brokers of the Kafka rows and returns Highwater and, if it is installed, mosquitto."""
     bench.stop()
@@ -141,6 +162,19 @@ def mqtt_publish(bench):
             with started(side):
                 measure(bench, f"mqtt_publish_{window}", side, "publish", *span(bench),
                         "--publishers", PUBLISHERS, "--in-flight", window)
+
+
+def mqtt_deliver(bench) -> None:
+    """QoS 1 from 50 publishers to 50 stored sessions, with 1 and with 20 messages in flight each: deliveries a second."""
+    sides = brokers(bench)[:1] + ([RabbitMq(bench)] if bench.options.rabbitmq else [])
+    for window in WINDOWS:
+        for side in bench.turns(sides):
+            with started(side):
+                os.sync()
+                measure(bench, f"mqtt_deliver_{window}", side, "publish", "--deliver", "--warmup", DELIVERY_WARMUP_SECONDS,
+                        "--seconds", bench.options.seconds, "--publishers", PUBLISHERS, "--in-flight", window)
+                if isinstance(side, RabbitMq):
+                    equal(side.process.queue_types(), ["quorum"] * PUBLISHERS, "the types of RabbitMQ's queues")
 
 
 def mqtt_idle(bench):
@@ -211,4 +245,4 @@ def mqtt_offline(bench):
         bench.record("mqtt_offline", side, many | added)
 
 
-ROWS = (mqtt_fan_out, mqtt_publish, mqtt_idle, mqtt_kafka, mqtt_stalled, mqtt_resume, mqtt_offline)
+ROWS = (mqtt_fan_out, mqtt_publish, mqtt_deliver, mqtt_idle, mqtt_kafka, mqtt_stalled, mqtt_resume, mqtt_offline)

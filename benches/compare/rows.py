@@ -272,7 +272,7 @@ def restart(bench):
 
 
 # The default rows. Those that share one warm Kafka are adjacent.
-DEFAULT = (machine, journal_limits, start, mqtt.mqtt_publish, fleet.fleet_storm, installed.installed_bulk,
+DEFAULT = (machine, journal_limits, start, mqtt.mqtt_publish, mqtt.mqtt_deliver, fleet.fleet_storm, installed.installed_bulk,
            installed.installed_saturating, installed.installed_keyed, installed.installed_requests, installed.installed_compressed,
            compressed.compressed_catch_up, installed.installed_e2e, installed.produce_sync_many,
            tail, fetch, fetch_shared, tls, deletion, eviction_limit)

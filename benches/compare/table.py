@@ -351,12 +351,13 @@ def goal_table(result, lines, peer, subject="Highwater"):
     return render(["row", "unit", subject, peer, "ratio", "goal", ""], rows)
 
 
-def mqtt_publish_table(result):
+def mqtt_publish_table(result, row="mqtt_publish"):
     names = {"highwater": "**Highwater** (fsync)", "mosquitto": "mosquitto", "nats": "NATS",
-             "nats_sync": "NATS with `sync_interval: always` (fsync)"}
-    figures = {"messages_s": "messages/s", "p99_ms": "PUBACK p99, ms", "broker_cpu_s_mrec": "CPU per message, µs"}
+             "nats_sync": "NATS with `sync_interval: always` (fsync)", "rabbitmq": "RabbitMQ with quorum queues (fsync)"}
+    figures = {"messages_s": "deliveries/s" if row == "mqtt_deliver" else "messages/s", "p99_ms": "PUBACK p99, ms",
+               "broker_cpu_s_mrec": "CPU per message, µs"}
     rows = [[str(window), name, *map(cell, found)] for window in mqtt.WINDOWS for side, name in names.items()
-            if any(found := [values(result, f"mqtt_publish_{window}", side, figure) for figure in figures])]
+            if any(found := [values(result, f"{row}_{window}", side, figure) for figure in figures])]
     return render(["in flight per publisher", "broker", *figures.values()], rows)
 
 
@@ -381,7 +382,7 @@ def run_table(result):
     rows = []
     for name, facts in result["runs"].items():
         sides = {one["side"] for one in result["measurements"] if result["steps"][one["step"]]["run"] == name}
-        peers = ", ".join(facts.get(peer, peer) for peer in ("kafka", "mosquitto", "nats") if peer in sides)
+        peers = ", ".join(facts.get(peer, peer) for peer in ("kafka", "mosquitto", "nats", "rabbitmq") if peer in sides)
         rows.append([name, facts["date"], facts["commit"], peers or "-",
                      f"{facts['cores']} cores ({facts['cpu']}), {facts['memory_gib']} GiB, {facts['file_system']}, "
                      f"Linux {facts['kernel']}"])
@@ -403,6 +404,7 @@ def markdown(result):
         *goal_table(result, METRICS_LINES, kafka_peer(result)),
         *goal_table(result, MQTT_LINES, "mosquitto"),
         *mqtt_publish_table(result),
+        *mqtt_publish_table(result, "mqtt_deliver"),
         *fleet_table(result),
         *step_table(result),
     ]
