@@ -83,12 +83,15 @@ pub struct Producers<'a> {
     pub ends: Offsets,
     pub tls: Option<Tls>,
     payloads: Vec<Payload>,
+    /// The initial state of each connection.
+    assigners: Vec<Assigner>,
     /// The bytes of values that may still be sent.
     budget: AtomicI64,
 }
 
 impl<'a> Producers<'a> {
-    /// Creates the topic if requested, looks up its leaders and encodes the batches.
+    /// Creates the topic if requested, looks up its leaders, encodes the batches and obtains the
+    /// producer ids, so that none of this is measured.
     pub fn prepare(load: &'a ProduceArguments) -> Result<Self, LoadError> {
         if load.connections == 0 || load.in_flight == 0 || load.threads == 0 {
             let what = "connections, threads and requests in flight must be at least 1";
@@ -112,14 +115,24 @@ impl<'a> Producers<'a> {
             None => Values::Fixed(load.record_bytes),
         };
         let budget = load.bytes.and_then(|bytes| bytes.try_into().ok());
-        Ok(Self {
+        let mut producers = Self {
             load,
             topic,
             ends,
             tls: load.tls.listener()?,
             payloads: values.encode(load.batch_bytes, load.codec)?,
+            assigners: Vec::new(),
             budget: AtomicI64::new(budget.unwrap_or(i64::MAX)),
-        })
+        };
+        for number in 0..load.connections {
+            let (leader, own) = producers.share(number);
+            let mut assigner = Assigner::new(&own);
+            if load.idempotent {
+                assigner.enable_idempotence(leader)?;
+            }
+            producers.assigners.push(assigner);
+        }
+        Ok(producers)
     }
 
     /// Divides the connections among the threads.
@@ -160,11 +173,6 @@ impl<'a> Producers<'a> {
     async fn connect(&self, number: usize) -> Result<RequestSender<'_>, LoadError> {
         let load = self.load;
         let (leader, own) = self.share(number);
-        let mut assigner = Assigner::new(&own);
-        if load.idempotent {
-            // This blocks, but the thread's other connections are not yet sending either.
-            assigner.enable_idempotence(leader)?;
-        }
         let batch_count = load.keyed.unwrap_or(1).clamp(1, own.len());
         let connection = Connection::open(leader, self.tls.as_ref()).await?;
         let encode = |payload: &Payload| {
@@ -185,7 +193,7 @@ impl<'a> Producers<'a> {
         Ok(RequestSender {
             shared: self,
             connection,
-            assigner,
+            assigner: self.assigners[number].clone(),
             requests: payloads.step_by(load.connections).map(encode).collect(),
             batch_count: batch_count as u64,
         })

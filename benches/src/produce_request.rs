@@ -16,6 +16,7 @@ use crate::wire::PRODUCE_VERSION;
 const CORRELATION_AT: usize = 8;
 
 /// Assigns sequence numbers, and the partitions of one leader in turn.
+#[derive(Clone)]
 pub struct Assigner {
     /// Each partition with its next sequence number.
     partitions: Vec<(i32, i32)>,
