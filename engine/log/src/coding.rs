@@ -17,7 +17,7 @@ pub(crate) fn begin(magic: [u8; 4], version: u8) -> BytesMut {
 
 /// Appends the checksum and returns the file's content.
 pub(crate) fn finish(mut out: BytesMut) -> Bytes {
-    let crc = crc32c::crc32c(&out);
+    let crc = highwater_record::crc::crc32c(&out);
     out.put_u32(crc);
     out.freeze()
 }
@@ -46,7 +46,7 @@ pub(crate) fn open(magic: [u8; 4], version: u8, content: &[u8]) -> Opened<'_> {
 pub(crate) fn version_and_body(magic: [u8; 4], content: &[u8]) -> Option<(u8, &[u8])> {
     let (covered, crc) = content.split_last_chunk()?;
     let (version, body) = covered.strip_prefix(&magic)?.split_first()?;
-    (crc32c::crc32c(covered).to_be_bytes() == *crc).then_some((*version, body))
+    (highwater_record::crc::crc32c(covered).to_be_bytes() == *crc).then_some((*version, body))
 }
 
 /// Fails if `content`, read from `path`, is a valid file of another version.

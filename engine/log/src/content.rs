@@ -146,7 +146,7 @@ impl SegmentVerifier {
             let Some(len) = self.verify_next(bytes)? else {
                 break;
             };
-            self.crc = crc32c::crc32c_append(self.crc, &bytes[..len]);
+            self.crc = highwater_record::crc::append(self.crc, &bytes[..len]);
             self.valid_len += len as u64;
             bytes = &bytes[len..];
         }

@@ -186,5 +186,5 @@ pub(crate) fn has_batch_at(file: &SegmentFile, at: u64, len: u64, seed: CrcSeed)
 /// Returns a fingerprint of the first batch in `batch`. It covers the offset, lengths and checksums
 /// of the first frame, so equal fingerprints identify the same batch.
 pub(crate) fn fingerprint(batch: &[u8]) -> u32 {
-    crc32c::crc32c(&batch[..batch.len().min(64)])
+    highwater_record::crc::crc32c(&batch[..batch.len().min(64)])
 }

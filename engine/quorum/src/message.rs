@@ -146,7 +146,7 @@ impl Message {
     /// Decodes a message; returns `None` for bytes that no correct node of this version sends.
     pub fn decode(mut input: Bytes) -> Option<Self> {
         let crc = input.split_off(input.len().checked_sub(CRC_BYTES)?);
-        if crc != crc32c::crc32c(&input).to_be_bytes()[..] {
+        if crc != crc_fast::crc32_iscsi(&input).to_be_bytes()[..] {
             return None;
         }
         let input = &mut Input::new(input);
@@ -161,7 +161,7 @@ impl Message {
 
 /// Appends the checksum.
 pub(crate) fn seal(mut out: Vec<u8>) -> Bytes {
-    out.put_u32(crc32c::crc32c(&out));
+    out.put_u32(crc_fast::crc32_iscsi(&out));
     out.into()
 }
 

@@ -2,8 +2,8 @@
 //!
 //! The polynomial is Castagnoli's, as in Kafka's v2 batches. On x86-64, inputs of up to
 //! [`SHORT_BYTES_MAX`] bytes use the CPU's CRC instruction in an inlined loop, and longer ones three
-//! interleaved streams of it. Other processors use the `crc32c` crate, which has the CRC
-//! instructions of arm64.
+//! interleaved streams of it. The `crc-fast` crate serves other processors, and long inputs with
+//! AVX-512 (ADR 4).
 //!
 //! `unsafe` in this file only calls functions that need specific CPU features, right after
 //! detecting them. Each has a portable fallback, which other CPUs use and which tests compare
@@ -12,9 +12,15 @@
 #[cfg(target_arch = "x86_64")]
 mod x86;
 
+use crc_fast::{CrcAlgorithm, Digest};
+
 /// The longest input that is handled by the plain instruction loop.
 #[cfg(target_arch = "x86_64")]
 const SHORT_BYTES_MAX: usize = 256;
+
+/// The longest input that is handled by the three streams on a CPU with AVX-512.
+#[cfg(target_arch = "x86_64")]
+const STREAMS_BYTES_MAX: usize = 4096;
 
 /// The polynomial with its bits reversed: bit 31 is the coefficient of x^0.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
@@ -41,13 +47,20 @@ pub fn append(crc: u32, bytes: &[u8]) -> u32 {
 
 fn append_long(crc: u32, bytes: &[u8]) -> u32 {
     #[cfg(target_arch = "x86_64")]
-    if std::arch::is_x86_feature_detected!("sse4.2")
+    if (bytes.len() <= STREAMS_BYTES_MAX || !std::arch::is_x86_feature_detected!("avx512vl"))
+        && std::arch::is_x86_feature_detected!("sse4.2")
         && std::arch::is_x86_feature_detected!("pclmulqdq")
     {
         // SAFETY: the processor has SSE 4.2 and PCLMULQDQ.
         return unsafe { x86::append_long(crc, bytes) };
     }
-    crc32c::crc32c_append(crc, bytes)
+    append_portable(crc, bytes)
+}
+
+fn append_portable(crc: u32, bytes: &[u8]) -> u32 {
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
+    digest.update(bytes);
+    digest.finalize() as u32
 }
 
 /// Returns the CRC-32C of `words`, three zero bytes, `half` and `rest`, with integers in big-endian
@@ -82,7 +95,7 @@ fn of_words_soft(words: [u64; 3], half: u32, rest: &[u8]) -> u32 {
         *chunk = word.to_be_bytes();
     }
     tail[3..].copy_from_slice(&half.to_be_bytes());
-    append(crc32c::crc32c(&bytes), rest)
+    append(crc32c(&bytes), rest)
 }
 
 /// Returns the CRC-32C of the concatenation of two inputs, given their CRCs and the length of the
@@ -204,7 +217,7 @@ mod tests {
                 let part = &bytes[start..end];
                 assert_eq!(
                     append(77, part),
-                    crc32c::crc32c_append(77, part),
+                    append_portable(77, part),
                     "{start}..{end}"
                 );
             }
@@ -225,12 +238,12 @@ mod tests {
             bytes.extend_from_slice(&rest);
             assert_eq!(
                 of_words(words, half, &rest),
-                crc32c::crc32c(&bytes),
+                crc_fast::crc32_iscsi(&bytes),
                 "{len}"
             );
             assert_eq!(
                 of_words_soft(words, half, &rest),
-                crc32c::crc32c(&bytes),
+                crc_fast::crc32_iscsi(&bytes),
                 "{len}"
             );
         }
@@ -265,12 +278,12 @@ mod tests {
     }
 
     #[test]
-    fn append_agrees_with_the_crate_at_long_lengths() {
+    fn append_continues_the_crc_of_a_prefix_at_long_lengths() {
         let mut bytes = vec![0; 80_000];
         ChaCha8Rng::seed_from_u64(4).fill_bytes(&mut bytes);
-        for len in (600..bytes.len()).step_by(397).chain(24_560..24_700) {
-            let part = &bytes[1..len];
-            assert_eq!(append(5, part), crc32c::crc32c_append(5, part), "{len}");
+        for len in (600..bytes.len()).step_by(397).chain(4_000..4_200) {
+            let whole = crc_fast::crc32_iscsi(&bytes[..len]);
+            assert_eq!(append(crc32c(&bytes[..7]), &bytes[7..len]), whole, "{len}");
         }
     }
 

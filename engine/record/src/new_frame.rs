@@ -172,7 +172,7 @@ impl NewFrame<'_> {
         out.put_u32(self.protocol_data.len() as u32);
         out.put_slice(self.protocol_data);
         out.put_u32(value.len() as u32);
-        let frame_crc = crc32c::crc32c(&out[start + at::TOTAL_LEN..]);
+        let frame_crc = crc_fast::crc32_iscsi(&out[start + at::TOTAL_LEN..]);
         out[start + at::FRAME_CRC..start + at::KEY_LEN].copy_from_slice(&frame_crc.to_be_bytes());
         out.put_slice(value);
     }

@@ -76,7 +76,7 @@ impl Inventory {
     #[must_use]
     pub fn encode_all(inventories: &[Self]) -> Bytes {
         let mut content = Self::without_checksum(inventories);
-        content.extend(crc32c::crc32c(&content).to_be_bytes());
+        content.extend(highwater_record::crc::crc32c(&content).to_be_bytes());
         content.into()
     }
 
@@ -88,7 +88,7 @@ impl Inventory {
         let is_valid = |it: &Self| it.term.max(it.index) < RAFT_NUMBERS_END;
         content
             .split_last_chunk()
-            .filter(|(body, crc)| crc32c::crc32c(body).to_be_bytes() == **crc)
+            .filter(|(body, crc)| highwater_record::crc::crc32c(body).to_be_bytes() == **crc)
             .and_then(|(body, _)| body.strip_prefix(HEADER))
             .and_then(|body| {
                 Input::decode(content.slice_ref(body), <Vec<Self> as Field>::take).ok()
@@ -98,7 +98,7 @@ impl Inventory {
     }
 
     pub(crate) fn checksum(inventories: &[Self]) -> u32 {
-        crc32c::crc32c(&Self::without_checksum(inventories))
+        highwater_record::crc::crc32c(&Self::without_checksum(inventories))
     }
 
     fn without_checksum(inventories: &[Self]) -> Vec<u8> {

@@ -131,7 +131,7 @@ const PACKED_BLOCKS_AT: usize = 150;
 
 /// A checksum of the header of `segment`.
 pub fn header_crc(segment: &[u8]) -> u32 {
-    crc32c::crc32c(segment.get(..SegmentHeader::LEN).unwrap_or_default())
+    highwater_record::crc::crc32c(segment.get(..SegmentHeader::LEN).unwrap_or_default())
 }
 
 /// Corrupts a segment in `dir` that recovery does not scan: `turn` selects one of those before

@@ -59,10 +59,10 @@ impl Chunk {
     pub(super) fn crc(&self, mut crc: u32) -> u32 {
         let mut rest = &self.bytes[..];
         while !rest.is_empty() {
-            crc = crc32c::crc32c_append(crc, &rest[..FIXED_BYTES - size_of::<i32>()]);
+            crc = highwater_record::crc::append(crc, &rest[..FIXED_BYTES - size_of::<i32>()]);
             let (_, record) = take_record(&mut rest);
             let fields = [record.key, record.value].into_iter().flatten();
-            crc = fields.fold(crc, crc32c::crc32c_append);
+            crc = fields.fold(crc, highwater_record::crc::append);
         }
         crc
     }

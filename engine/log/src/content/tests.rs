@@ -57,7 +57,11 @@ fn the_checksum_is_independent_of_the_chunk_size() {
     for piece in 1..=longer.len() {
         for content in [&bytes, &longer] {
             let content = check(content, end, piece).expect("it is intact");
-            assert_eq!(content.crc, crc32c::crc32c(&bytes), "chunks of {piece}");
+            assert_eq!(
+                content.crc,
+                highwater_record::crc::crc32c(&bytes),
+                "chunks of {piece}"
+            );
             assert_eq!(content.bytes as usize, bytes.len());
             assert_eq!(content.header.segment_no, SegmentNo(4));
         }

@@ -63,7 +63,7 @@ pub(super) fn encode_preamble(plain_len: u64, has_encoded: bool) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.put_u8(VERSIONS[usize::from(has_encoded)]);
     out.put_u32(u32::try_from(plain_len).expect("a segment is below 4 GiB"));
-    out.put_u32(crc32c::crc32c(&out));
+    out.put_u32(crc::crc32c(&out));
     out
 }
 
@@ -80,8 +80,7 @@ pub(super) fn has_other_version(preamble: &[u8]) -> bool {
     preamble
         .split_at_checked(PREAMBLE_BYTES - 4)
         .is_some_and(|(covered, crc)| {
-            !VERSIONS.contains(&covered[MAGIC.len()])
-                && crc32c::crc32c(covered).to_be_bytes() == crc
+            !VERSIONS.contains(&covered[MAGIC.len()]) && crc::crc32c(covered).to_be_bytes() == crc
         })
 }
 
@@ -111,7 +110,7 @@ impl BlockEntry {
         out.put_u64(self.base.0);
         out.put_u64(self.end.0);
         out.put_i64(self.max_timestamp);
-        out.put_u32(crc32c::crc32c(&out));
+        out.put_u32(crc::crc32c(&out));
         out
     }
 
@@ -129,7 +128,7 @@ impl BlockEntry {
             end: input.offset().ok()?,
             max_timestamp: input.i64().ok()?,
         };
-        let is_intact = input.u32().ok()? == crc32c::crc32c(&bytes[..ENTRY_BYTES - 4]);
+        let is_intact = input.u32().ok()? == crc::crc32c(&bytes[..ENTRY_BYTES - 4]);
         (is_intact && entry.plain_len > 0).then_some(entry)
     }
 

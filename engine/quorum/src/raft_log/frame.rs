@@ -68,7 +68,7 @@ pub(crate) fn encode_start(number: u64, state: &FullState) -> Vec<u8> {
     out.put_slice(&HEADER_MAGIC);
     out.put_u32(VERSION);
     out.put_u64(number);
-    out.put_u32(crc32c::crc32c(&out));
+    out.put_u32(crc_fast::crc32_iscsi(&out));
     assert_eq!(out.len(), HEADER_LEN);
     put_frame(0, &mut out, |out| {
         put_hard_state(&state.hard, out);
@@ -106,7 +106,10 @@ pub(crate) fn put_frame(synced: u64, out: &mut Vec<u8>, put_payload: impl FnOnce
 
 /// Computes the checksum of `frame`, which must be complete.
 pub(crate) fn frame_crc(frame: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&frame[4..8]), &frame[12..])
+    let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    digest.update(&frame[4..8]);
+    digest.update(&frame[12..]);
+    digest.finalize() as u32
 }
 
 /// Reads the header at the start of `file` and returns the file's number.
@@ -116,7 +119,7 @@ pub(crate) fn frame_crc(frame: &[u8]) -> u32 {
 pub(crate) fn read_header(file: &[u8]) -> Result<u64, BadHeader> {
     let head: &[u8; HEADER_LEN] = file.first_chunk().ok_or(BadHeader::Corrupt)?;
     let (body, crc) = head.split_at(HEADER_LEN - 4);
-    if body[..8] != HEADER_MAGIC || crc != crc32c::crc32c(body).to_be_bytes() {
+    if body[..8] != HEADER_MAGIC || crc != crc_fast::crc32_iscsi(body).to_be_bytes() {
         return Err(BadHeader::Corrupt);
     }
     let version = (&body[8..]).get_u32();

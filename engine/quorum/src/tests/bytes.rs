@@ -95,5 +95,5 @@ fn a_vote_for_node_0_is_distinct_from_no_vote() {
 
 #[test]
 fn the_checksum_is_crc32c() {
-    assert_eq!(crc32c::crc32c(b"123456789"), 0xe306_9283);
+    assert_eq!(crc_fast::crc32_iscsi(b"123456789"), 0xe306_9283);
 }

@@ -168,7 +168,7 @@ fn without_the_marker_a_bit_flip_in_the_last_frame_is_a_torn_write() {
 fn a_newer_format_version_is_rejected_and_reported() {
     let (mut newer, witness) = raft_log();
     newer[11] = 2;
-    let crc = crc32c::crc32c(&newer[..20]);
+    let crc = crc_fast::crc32_iscsi(&newer[..20]);
     newer[20..24].copy_from_slice(&crc.to_be_bytes());
     let error = open(&newer, &witness).err().expect("rejected");
     assert_eq!(

@@ -117,7 +117,7 @@ fn sealed_segment_checksums_in_the_metadata_match_every_replica() {
             for node in &nodes {
                 let content = file(node, &format!("t-0/{}.msg", sealed.no));
                 assert_eq!(content.len(), sealed.bytes as usize);
-                assert_eq!(crc32c::crc32c(&content), sealed.crc);
+                assert_eq!(highwater_record::crc::crc32c(&content), sealed.crc);
             }
         }
     });
@@ -202,7 +202,7 @@ fn corruption_on_the_leader_before_the_segment_is_recorded_is_repaired() {
         .await;
         assert!(file(&nodes[leader], FILE) == healthy, "it is still corrupt");
         assert_eq!(nodes[leader].runtime.marked("segment.repaired"), 1);
-        let crc = crc32c::crc32c(&healthy);
+        let crc = highwater_record::crc::crc32c(&healthy);
         assert!(on_record(&nodes[0]).iter().any(|sealed| sealed.crc == crc));
     });
 }

@@ -257,7 +257,7 @@ fn a_backup_with_forged_contents_and_a_matching_crc_is_rejected() {
         };
         let [encrypted, plain] = [url, plain_url].map(|it| objects.read(it).unwrap());
         let path = &url[url.find("logs/").unwrap()..];
-        let crc = |body: &[u8]| crc32c::crc32c(&[path.as_bytes(), body].concat());
+        let crc = |body: &[u8]| highwater_record::crc::crc32c(&[path.as_bytes(), body].concat());
         let body = &plain[..plain.len() - 4];
         let unencrypted = [body, &crc(body).to_be_bytes()].concat();
         // The CRC is linear, so a stream cipher alone would let this change through.
@@ -314,7 +314,9 @@ fn objects_that_were_written_without_the_key_displace_no_backup() {
         let mut forged = objects.read(&url).unwrap().to_vec();
         forged.truncate(forged.len() - 4);
         forged[12] = 100;
-        forged.extend(crc32c::crc32c(&[b"backups/100", &forged[..]].concat()).to_be_bytes());
+        forged.extend(
+            highwater_record::crc::crc32c(&[b"backups/100", &forged[..]].concat()).to_be_bytes(),
+        );
         world
             .alter("", &format!("{OWN_STORE} backup.encryption.key={KEY}"))
             .await

@@ -154,7 +154,8 @@ fn next_frame<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let mut header = input.get(4..FRAME_HEADER_LEN)?;
     let (len, crc) = (header.get_u32() as usize, header.get_u32());
     let frame = input.split_off(..FRAME_HEADER_LEN + len)?;
-    let found = crc32c::crc32c_append(crc32c::crc32c(&frame[4..8]), &frame[12..]);
+    let found =
+        highwater_record::crc::append(highwater_record::crc::crc32c(&frame[4..8]), &frame[12..]);
     (found == crc).then(|| &frame[FRAME_HEADER_LEN..])
 }
 

@@ -314,7 +314,7 @@ fn a_repair_restores_a_plain_file_and_discards_a_packed_copy_of_the_old_one() {
             start: second.start,
             end: second.end,
             bytes: good.len() as u32,
-            crc: crc32c::crc32c(&good),
+            crc: highwater_record::crc::crc32c(&good),
         };
         let mut new = log.replacement(wanted).expect("it is sealed");
         new.add(&good).expect("it is intact");

@@ -32,7 +32,7 @@ fn corrupt_log(seed: u64) -> CorruptLog {
         start: second.start,
         end: second.end,
         bytes: u32::try_from(good.len()).expect("small"),
-        crc: crc32c::crc32c(&good),
+        crc: highwater_record::crc::crc32c(&good),
     };
     let (records, checkpoint) = (records(&log), log.checkpoint());
     drop(log);
@@ -130,7 +130,7 @@ fn consecutive_repairs_restore_all_epochs() {
             start: segment.start,
             end: segment.end,
             bytes: u32::try_from(bytes.len()).expect("small"),
-            crc: crc32c::crc32c(&bytes),
+            crc: highwater_record::crc::crc32c(&bytes),
         };
         (path, bytes, wanted)
     });

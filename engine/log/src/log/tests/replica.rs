@@ -428,7 +428,10 @@ fn sealed_segments_of_replicas_have_the_same_checksum() {
         content.map(|content| content.crc)
     };
     let content = left.disk().read("orders-0/0.msg").expect("the first");
-    assert_eq!(sum(&left, &leader, 0), Some(crc32c::crc32c(&content)));
+    assert_eq!(
+        sum(&left, &leader, 0),
+        Some(highwater_record::crc::crc32c(&content))
+    );
     for no in 0..2 {
         let (ours, theirs) = (sum(&left, &leader, no), sum(&right, &follower, no));
         assert_eq!(ours, theirs, "segment {no}");
