@@ -18,8 +18,12 @@ use crate::os::page_bytes;
 /// A file is written back whenever it has grown by this much.
 const STEP_BYTES: u64 = 256 << 10;
 
-/// Steps end at page boundaries, because an append to a page under writeback can block.
-const STEP_ALIGNMENT: u64 = 16 << 10;
+/// The last bytes of a file are left to its next fsync. Under a load on many partitions, that comes
+/// before a file has grown by this much, and one write then replaces several.
+const LAG_BYTES: u64 = 1 << 20;
+
+/// Steps end where the delayed writes of a log end, so that none splits a large folio.
+const STEP_ALIGNMENT: u64 = 64 << 10;
 
 /// A round has at most this many bytes, or a quarter of the backlog. A device that needs a deeper
 /// queue to keep up thus gets it.
@@ -54,7 +58,8 @@ impl Writeback {
     /// Queues the completed steps of `file`, which has grown to `len`. `clean_end` is the end of the
     /// bytes that a step or an fsync has covered, and is advanced.
     pub(super) fn on_append(&self, file: &Arc<Descriptor>, clean_end: &AtomicU64, len: u64) {
-        let Some(range) = completed_steps(file.id(), clean_end.load(Ordering::Relaxed)..len) else {
+        let dirty = clean_end.load(Ordering::Relaxed)..len.saturating_sub(LAG_BYTES);
+        let Some(range) = completed_steps(file.id(), dirty) else {
             return;
         };
         clean_end.store(range.end, Ordering::Relaxed);
