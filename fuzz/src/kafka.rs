@@ -126,6 +126,23 @@ fn record_batch(input: &[u8]) -> bool {
         .expect("valid")
         .expect("complete");
     assert_eq!(stored.verify(), Ok(()));
+    if decoded.is_original {
+        // The journal stores a producer's batch instead of its frames, and does not compare them.
+        let (mut original, mut restored) = (wire[..decoded.wire_len].to_vec(), BytesMut::new());
+        batch::original::patch(&mut original, Offset(0), LeaderEpoch(0));
+        let outline = highwater_record::BatchOutline::of(&stored).expect("it is from Kafka");
+        let done = batch::restore(
+            &original,
+            (outline, crc_seed()),
+            staged.len(),
+            &mut scratch,
+            &mut restored,
+        );
+        assert!(
+            done.is_some() && restored == staged.bytes(),
+            "the original has other records"
+        );
+    }
     for frame in staged.frames() {
         highwater_frontend_mqtt::fuzz::message(&frame);
     }

@@ -199,9 +199,9 @@ fn journal(input: &[u8]) -> bool {
     for (path, content) in files {
         write(runtime.disk(), &path, &content);
     }
-    let _ = highwater_journal::needs_replay(runtime.disk());
+    let _ = highwater_log::needs_replay(runtime.disk());
     runtime
-        .block_on(Journal::open(&runtime, &|| ()))
+        .block_on(Journal::open(&runtime, highwater_log::decode_entry, &|| ()))
         .is_ok_and(|(_, report)| report.bytes > 0)
 }
 

@@ -141,7 +141,7 @@ pub(crate) fn reject_unreplayed(dir: &Path) -> Result<(), ToolError> {
         .ancestors()
         .take(2)
         .find(|it| it.join(META_FILE).is_file());
-    // A running broker has replayed the journal, and its page cache has all later records.
+    // A running broker has replayed the journal, and writes later records within a moment.
     let is_locked = |root: &Path| {
         let locked = fs::File::open(root.join("LOCK")).map(|file| file.try_lock_shared());
         matches!(locked, Ok(Err(fs::TryLockError::WouldBlock)))
@@ -154,7 +154,7 @@ pub(crate) fn reject_unreplayed(dir: &Path) -> Result<(), ToolError> {
         Ok(false) => Ok(()),
         Ok(true) => Err(ToolError::failed(format!(
             "the logs in {root} may lack acknowledged records, because its journal has not been \
-             replayed since a power loss or a disk error. Run `highwater start --data-dir {root}` \
+             replayed since a crash or a disk error. Run `highwater start --data-dir {root}` \
              with the broker's usual settings, which replays it even if the other brokers are down. \
              Then stop the broker and try again."
         ))),

@@ -36,7 +36,30 @@ fn compress(records: &[u8], codec: Codec) -> Vec<u8> {
 }
 
 fn decoded(wire: &[u8]) -> Result<Decoded, BatchError> {
+    if let Ok(decoded) = decode(wire, &LIMITS, &mut Scratch::new())
+        && decoded.is_original
+    {
+        assert_restores(&wire[..decoded.wire_len], &stored(decoded, 9));
+    }
     decode(wire, &LIMITS, &mut Scratch::new())
+}
+
+/// The journal stores a producer's batch instead of its frames, and does not compare them.
+fn assert_restores(wire: &[u8], frames: &[u8]) {
+    let (mut wire, mut restored) = (wire.to_vec(), BytesMut::new());
+    original::patch(&mut wire, Offset(9), LeaderEpoch(6));
+    let outline = highwater_record::BatchOutline::of(&parsed(frames)).expect("it is from Kafka");
+    let done = restore(
+        &wire,
+        (outline, crc_seed()),
+        frames.len(),
+        &mut Scratch::new(),
+        &mut restored,
+    );
+    assert!(
+        done.is_some() && restored == frames,
+        "the original has other records"
+    );
 }
 
 fn any_bytes(random: &mut ChaCha8Rng, len_max: u32) -> Option<Bytes> {

@@ -1,86 +1,151 @@
-//! A copy of the bytes that were appended to a file since its last sync.
+//! The account of the memory in which owners keep appended bytes, before and after their commit.
 //!
 //! Entries are not read back from the page cache, which may lose unsynced bytes when a write-back
 //! or a concurrent fsync fails.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-use highwater_types::Knob;
+use highwater_runtime::{Volume, WriteClass};
 
-use crate::Journal;
+/// Writes are delayed only while the volume has room for the buffers this many times. A delayed write
+/// that finds the disk full cannot be rejected any more.
+const VOLUME_FACTOR: u64 = 16;
 
-/// For more bytes of one file, an fsync costs less than writing them twice.
-const FILE_BYTES_MAX: Knob<usize> = Knob::new("journal.buffer.file.bytes", 256 << 10);
-/// The same for one append. A producer of larger batches amortizes the fsync by itself (ADR 33).
-const APPEND_BYTES_MAX: Knob<usize> = Knob::new("journal.buffer.append.bytes", 32 << 10);
-
-/// The bytes of the next entry of one file. An empty buffer holds no memory.
-pub struct AppendBuffer {
-    journal: Journal,
-    bytes: Vec<u8>,
-    /// The length of the previous entry, which the next is likely to have too.
-    last_len: usize,
-    /// Whether an append was not copied since the last [`AppendBuffer::clear`].
-    is_incomplete: bool,
+/// What an owner may do with the bytes of an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BufferRoom {
+    /// Write them to the file, and fsync it.
+    None,
+    /// Write them to the file, and keep them for the next commit.
+    UntilCommit,
+    /// Keep them for the next commit, and write them to the file later, together with others.
+    UntilWrite,
 }
 
-impl AppendBuffer {
-    /// Creates an empty buffer.
-    #[must_use]
-    pub fn new(journal: Journal) -> Self {
+/// The buffers of all owners.
+#[derive(Debug)]
+pub struct Buffers {
+    /// The size of the entries that wait for the next commit.
+    entries: Arc<AtomicUsize>,
+    /// The capacity of the write buffers.
+    writes: Arc<AtomicUsize>,
+    bytes_max: AtomicUsize,
+    has_free_space: AtomicBool,
+}
+
+/// One owner's part of a total, which is returned when it is dropped.
+#[derive(Debug)]
+pub struct Charge {
+    total: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Buffers {
+    pub(crate) fn new() -> Self {
         Self {
-            journal,
-            bytes: Vec::new(),
-            last_len: 0,
-            is_incomplete: false,
+            entries: Arc::default(),
+            writes: Arc::default(),
+            bytes_max: AtomicUsize::new(32 << 20),
+            has_free_space: AtomicBool::new(false),
         }
     }
 
-    /// The journal for which the bytes are kept.
-    #[must_use]
-    pub fn journal(&self) -> &Journal {
-        &self.journal
+    /// Limits all buffers together to `bytes`, which matters while the device stalls.
+    pub fn set_limit(&self, bytes: usize) {
+        self.bytes_max.store(bytes, Relaxed);
     }
 
-    /// Copies appended bytes, unless they are too many or the journal is off.
-    pub fn push(&mut self, bytes: &[u8]) {
-        let total = self.journal.buffered();
-        if !self.is_incomplete
-            && self.journal.is_enabled()
-            && bytes.len() <= APPEND_BYTES_MAX.get()
-            && self.bytes.len() + bytes.len() <= FILE_BYTES_MAX.get()
-            && self.journal.has_buffer_room()
-        {
-            total.fetch_add(bytes.len(), Ordering::Relaxed);
-            if self.bytes.is_empty() {
-                // Only the length is counted, so the capacity must not be far larger.
-                self.bytes.reserve(self.last_len.min(4 * bytes.len()));
-            }
-            self.bytes.extend_from_slice(bytes);
+    /// The memory of all buffers.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.entries_len() + self.writes.load(Relaxed)
+    }
+
+    /// An empty charge for entries that wait for the next commit.
+    #[must_use]
+    pub fn charge_entries(&self) -> Charge {
+        Charge::new(&self.entries)
+    }
+
+    /// An empty charge for a write buffer.
+    #[must_use]
+    pub fn charge_writes(&self) -> Charge {
+        Charge::new(&self.writes)
+    }
+
+    pub(crate) fn entries_len(&self) -> usize {
+        self.entries.load(Relaxed)
+    }
+
+    pub(crate) fn on_measured(&self, volume: &Volume) {
+        let needed = VOLUME_FACTOR.saturating_mul(self.bytes_max.load(Relaxed) as u64);
+        (self.has_free_space).store(volume.admits(WriteClass::Optional, needed), Relaxed);
+    }
+
+    /// Delayed writes leave a quarter of the memory, so that they never cost an append its commit.
+    pub(crate) fn room(&self) -> BufferRoom {
+        let (bytes, max) = (self.bytes(), self.bytes_max.load(Relaxed));
+        if bytes < max / 4 * 3 && self.has_free_space.load(Relaxed) {
+            BufferRoom::UntilWrite
+        } else if bytes < max {
+            BufferRoom::UntilCommit
         } else {
-            self.clear();
-            self.is_incomplete = true;
+            BufferRoom::None
         }
-    }
-
-    /// All bytes that were pushed since the last [`AppendBuffer::clear`], or none.
-    #[must_use]
-    pub fn bytes(&self) -> &[u8] {
-        &self.bytes
-    }
-
-    /// Empties the buffer, when a sync begins.
-    pub fn clear(&mut self) {
-        self.last_len = std::mem::take(&mut self.bytes).len();
-        self.journal
-            .buffered()
-            .fetch_sub(self.last_len, Ordering::Relaxed);
-        self.is_incomplete = false;
     }
 }
 
-impl Drop for AppendBuffer {
+impl Charge {
+    fn new(total: &Arc<AtomicUsize>) -> Self {
+        let total = Arc::clone(total);
+        Self { total, bytes: 0 }
+    }
+
+    /// The charged bytes.
+    #[must_use]
+    pub fn get(&self) -> usize {
+        self.bytes
+    }
+
+    /// Replaces the charged bytes.
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            // The sum wraps, which subtracts.
+            self.total
+                .fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+            self.bytes = bytes;
+        }
+    }
+}
+
+impl Drop for Charge {
     fn drop(&mut self) {
-        self.clear();
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_are_delayed_only_with_memory_and_disk_space_to_spare() {
+        let buffers = Buffers::new();
+        buffers.set_limit(100);
+        buffers.on_measured(&Volume::UNLIMITED);
+        let mut charge = buffers.charge_writes();
+        let rooms = [74, 75, 100, 0].map(|bytes| {
+            charge.set(bytes);
+            buffers.room()
+        });
+        let (write, commit) = (BufferRoom::UntilWrite, BufferRoom::UntilCommit);
+        assert_eq!(rooms, [write, commit, BufferRoom::None, write]);
+        buffers.on_measured(&Volume {
+            free_bytes: 1 << 20,
+            ..Volume::UNLIMITED
+        });
+        assert_eq!(buffers.room(), commit);
     }
 }

@@ -1,6 +1,5 @@
 //! One write to the journal, with entries of any number of files.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -17,18 +16,48 @@ pub struct Commit {
     /// `None` if the journal has no file to write to.
     active: Option<Active>,
     frame: BytesMut,
+    /// How many more bytes its entries restore than they have.
+    saved_len: u64,
     began: Duration,
 }
 
+/// Bytes of a file, in the form in which the journal stores them.
+#[derive(Clone, Copy, Debug)]
+pub enum Content<'a> {
+    /// The bytes themselves.
+    Plain(&'a [u8]),
+    /// Fewer bytes, from which the journal's [`crate::Decode`] restores them.
+    Encoded {
+        /// The input of `Decode`.
+        bytes: &'a [u8],
+        /// The length of its result.
+        plain_len: usize,
+    },
+}
+
+impl<'a> Content<'a> {
+    fn stored(self) -> &'a [u8] {
+        let (Self::Plain(bytes) | Self::Encoded { bytes, .. }) = self;
+        bytes
+    }
+
+    fn plain_len(self) -> u64 {
+        match self {
+            Self::Plain(bytes) => bytes.len() as u64,
+            Self::Encoded { plain_len, .. } => plain_len as u64,
+        }
+    }
+}
+
 impl Journal {
-    /// Begins a commit, in a new file if the bytes of all append buffers may not fit in the active one.
+    /// Begins a commit, in a new file if the entries that wait for it may not fit in the active one.
     ///
     /// # Panics
     /// If the previous commit has not been written.
     pub async fn begin_commit(&self) -> Commit {
         let (runtime, began) = (self.runtime(), self.runtime().mono());
         // Entry headers and concurrent appends come on top.
-        let len = (self.buffered().load(Ordering::Relaxed) * 3 / 2 + 1).min(FRAME_BYTES_MAX);
+        let len = (self.buffers().entries_len() * 3 / 2 + 1).min(FRAME_BYTES_MAX);
         let len = len.next_multiple_of(BLOCK_BYTES);
         let rolls = {
             let mut inner = self.lock();
@@ -56,21 +85,24 @@ impl Journal {
             journal: self.clone(),
             active,
             frame,
+            saved_len: 0,
             began,
         }
     }
 }
 
 impl Commit {
-    /// Adds the `bytes` that were appended at `position` of the file `path`. All bytes before them
+    /// Adds the `parts` that were appended at `position` of the file `path`. All bytes before them
     /// must be fsynced or in the journal, and the file's directory entry must be durable.
     ///
     /// Returns false if the journal is absent or full: the caller fsyncs the file instead.
-    pub fn add(&mut self, path: &str, position: u64, bytes: &[u8]) -> bool {
-        let len = self.frame.len() + Entry::FIXED_BYTES + path.len() + bytes.len();
+    pub fn add(&mut self, path: &str, mut position: u64, parts: &[Content<'_>]) -> bool {
+        let stored_len: usize = parts.iter().map(|part| part.stored().len()).sum();
+        let plain_len: u64 = parts.iter().map(|part| part.plain_len()).sum();
+        let len = self.frame.len() + parts.len() * (Entry::FIXED_BYTES + path.len()) + stored_len;
         let room = self.active.as_ref().map_or(0, Active::free_bytes);
         let mut inner = self.journal.lock();
-        let end = position + bytes.len() as u64;
+        let end = position + plain_len;
         let add = || {
             inner
                 .state
@@ -84,13 +116,18 @@ impl Commit {
             return false;
         };
         drop(inner);
-        Entry {
-            run,
-            path,
-            position,
-            bytes,
+        for part in parts {
+            let entry = Entry {
+                run,
+                path,
+                position,
+                is_encoded: matches!(part, Content::Encoded { .. }),
+                bytes: part.stored(),
+            };
+            entry.encode(&mut self.frame);
+            position += part.plain_len();
         }
-        .encode(&mut self.frame);
+        self.saved_len += plain_len.saturating_sub(stored_len as u64);
         true
     }
 
@@ -112,7 +149,7 @@ impl Commit {
                 journal.on_write_error(error);
             } else {
                 let mut inner = journal.lock();
-                inner.state.on_commit(len, self.began);
+                inner.state.on_commit(len, self.saved_len, self.began);
                 inner.counts.commits += 1;
                 inner.last_commit_len = len;
             }

@@ -40,6 +40,9 @@ pub(crate) struct Active {
     pub(crate) file: JournalFile,
     /// The place of the next commit.
     pub(crate) address: FrameAddress,
+    /// The length of the commits once they are decoded. A file is rolled by this length, so that
+    /// compression does not make a replay longer.
+    pub(crate) replay_len: u64,
     since: Duration,
 }
 
@@ -163,15 +166,17 @@ impl Files {
             sequence,
             file,
             address,
+            replay_len: 0,
             since: now,
         });
         self.check();
     }
 
-    /// Records a successful commit of `len` bytes.
-    pub(crate) fn advance(&mut self, len: u64) {
+    /// Records a successful commit of `len` bytes, which restore `saved_len` more.
+    pub(crate) fn advance(&mut self, len: u64, saved_len: u64) {
         if let Some(active) = &mut self.active {
             active.address.position += len;
+            active.replay_len += len + saved_len;
             self.listed
                 .get_mut(&active.sequence)
                 .expect("it is listed")

@@ -2,12 +2,14 @@
 //!
 //! ```text
 //! frame: crc u32 | salt u64 | position u32 | body_len u32 | body | zeros up to a block boundary
-//! entry: run u64 | position u64 | path_len u16 | bytes_len u32 | path | bytes
+//! entry: run u64 | position u64 | path_len u16 | is_encoded: 1 bit | bytes_len: 31 bits | path | bytes
 //! ```
 //!
 //! A commit is a frame whose body is a sequence of entries. `crc` is the CRC-32C of the rest of the
 //! header and the body. A file gets a new random `salt` whenever it is reused, so neither its earlier
 //! commits nor a client's payload can pass for a commit.
+
+use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use highwater_runtime::BLOCK_BYTES;
@@ -23,6 +25,12 @@ pub const MANIFEST: &str = "journal.manifest";
 pub(crate) const HEADER_BYTES: usize = 20;
 /// The largest frame, including its header.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
+
+/// The bit of `bytes_len` that marks an encoded entry.
+const ENCODED: u32 = 1 << 31;
+
+/// Restores the bytes of an encoded entry; `None` if it is malformed. Any input is safe.
+pub type Decode = fn(&[u8]) -> Option<Vec<u8>>;
 
 pub(crate) fn file_path(no: u64) -> String {
     format!("{DIR}/{no}.wal")
@@ -45,7 +53,7 @@ impl FrameAddress {
         header.put_u64(self.salt);
         header.put_u32(u32::try_from(self.position).expect("a journal file is below 4 GiB"));
         header.put_u32((len - HEADER_BYTES) as u32);
-        let crc = crc32c::crc32c(&frame[4..]);
+        let crc = crc_fast::crc32_iscsi(&frame[4..]);
         frame[..4].copy_from_slice(&crc.to_be_bytes());
         frame.resize(len.next_multiple_of(BLOCK_BYTES), 0);
         frame.into()
@@ -63,7 +71,8 @@ impl FrameAddress {
     /// The body of the frame that `bytes` begins with, if it is valid.
     pub(crate) fn body(self, bytes: &[u8]) -> Option<&[u8]> {
         let frame = bytes.get(..self.frame_len(bytes)?)?;
-        (crc32c::crc32c(&frame[4..]).to_be_bytes() == frame[..4]).then(|| &frame[HEADER_BYTES..])
+        (crc_fast::crc32_iscsi(&frame[4..]).to_be_bytes() == frame[..4])
+            .then(|| &frame[HEADER_BYTES..])
     }
 }
 
@@ -73,6 +82,8 @@ pub(crate) struct Entry<'a> {
     pub(crate) run: RunId,
     pub(crate) path: &'a str,
     pub(crate) position: u64,
+    /// Whether `bytes` must be passed to [`Decode`] first.
+    pub(crate) is_encoded: bool,
     pub(crate) bytes: &'a [u8],
 }
 
@@ -83,7 +94,8 @@ impl<'a> Entry<'a> {
         out.put_u64(self.run.0);
         out.put_u64(self.position);
         out.put_u16(u16::try_from(self.path.len()).expect("a path has two file names"));
-        out.put_u32(u32::try_from(self.bytes.len()).expect("an entry fits in a frame"));
+        let len = u32::try_from(self.bytes.len()).expect("an entry fits in a frame");
+        out.put_u32(if self.is_encoded { len | ENCODED } else { len });
         out.put_slice(self.path.as_bytes());
         out.put_slice(self.bytes);
     }
@@ -93,15 +105,26 @@ impl<'a> Entry<'a> {
         let (mut fixed, rest) = body.split_at_checked(Self::FIXED_BYTES)?;
         let (run, position) = (RunId(fixed.get_i64().try_into().ok()?), fixed.get_u64());
         let (path, rest) = rest.split_at_checked(fixed.get_u16().into())?;
-        let (bytes, rest) = rest.split_at_checked(fixed.get_u32() as usize)?;
+        let len = fixed.get_u32();
+        let (bytes, rest) = rest.split_at_checked((len & !ENCODED) as usize)?;
         let path = std::str::from_utf8(path).ok()?;
         *body = rest;
         Some(Self {
             run,
             path,
             position,
+            is_encoded: len & ENCODED != 0,
             bytes,
         })
+    }
+
+    /// The bytes that belong in the file; `None` if they cannot be decoded.
+    pub(crate) fn restored(&self, decode: Decode) -> Option<Cow<'a, [u8]>> {
+        if self.is_encoded {
+            decode(self.bytes).map(Cow::Owned)
+        } else {
+            Some(Cow::Borrowed(self.bytes))
+        }
     }
 }
 
@@ -122,6 +145,7 @@ mod tests {
         run: RunId(2),
         path: "a/b",
         position: 9,
+        is_encoded: false,
         bytes: b"xy",
     };
 

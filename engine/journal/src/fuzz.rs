@@ -59,6 +59,7 @@ pub fn sample(path: &str) -> [Vec<u8>; 3] {
             run,
             path,
             position,
+            is_encoded: false,
             bytes,
         }
         .encode(&mut body);

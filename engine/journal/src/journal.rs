@@ -1,12 +1,14 @@
 //! The handle through which all logs of a data directory use its journal.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 
 use highwater_runtime::task::Semaphore;
 use highwater_runtime::{DiskError, Lock, LogLimiter, Runtime, warn};
 use highwater_types::plant;
 
+use crate::buffer::{BufferRoom, Buffers};
+use crate::format::Decode;
 use crate::manifest::RUNS_MAX;
 use crate::restore::LastReplay;
 use crate::runs::Runs;
@@ -24,9 +26,9 @@ pub struct Journal(Arc<Shared>);
 struct Shared {
     runtime: Runtime,
     is_enabled: AtomicBool,
-    /// The bytes in all append buffers.
-    buffered: AtomicUsize,
-    buffered_max: AtomicUsize,
+    allows_encoded: AtomicBool,
+    decode: Decode,
+    buffers: Buffers,
     /// Allows one replay at a time.
     replays: Semaphore,
     inner: Lock<Inner>,
@@ -57,12 +59,13 @@ pub struct JournalSample {
 }
 
 impl Journal {
-    pub(crate) fn new(runtime: &Runtime, state: State, store: Store) -> Self {
+    pub(crate) fn new(runtime: &Runtime, decode: Decode, state: State, store: Store) -> Self {
         Self(Arc::new(Shared {
             runtime: runtime.clone(),
             is_enabled: AtomicBool::new(false),
-            buffered: AtomicUsize::new(0),
-            buffered_max: AtomicUsize::new(usize::MAX),
+            allows_encoded: AtomicBool::new(false),
+            decode,
+            buffers: Buffers::new(),
             replays: Semaphore::new(1),
             inner: Lock::new(Inner {
                 state,
@@ -80,14 +83,15 @@ impl Journal {
     /// the journal off. Call it periodically: it also starts background work that is due.
     pub fn set_limit(&self, bytes: u64) {
         let limits = self.runtime().limits();
-        let total_bytes = self.runtime().disk().volume().total_bytes;
+        let volume = self.runtime().disk().volume();
+        self.0.buffers.on_measured(&volume);
         let mut inner = self.lock();
         let state = &mut inner.state;
         // A file with entries has unsynced writes, so closing it would fsync it on a serving core.
         let files_max = limits.map_or(u64::MAX, |it| it.open_files_max / 2);
         state.runs_max = files_max.min(RUNS_MAX.get() as u64) as usize;
         // The size of some file systems varies with their use, so only its magnitude is taken.
-        let share = total_bytes.map_or(u64::MAX, |total| {
+        let share = volume.total_bytes.map_or(u64::MAX, |total| {
             1 << (total / VOLUME_DIVISOR).max(1).ilog2()
         });
         if state.files.set_limit(bytes.min(share)) {
@@ -182,6 +186,33 @@ impl Journal {
         self.write_manifest().await
     }
 
+    /// The account of the owners' buffers.
+    #[must_use]
+    pub fn buffers(&self) -> &Buffers {
+        &self.0.buffers
+    }
+
+    /// What an owner may do with the bytes of its next append.
+    #[must_use]
+    pub fn buffer_room(&self) -> BufferRoom {
+        if self.0.is_enabled.load(Ordering::Relaxed) {
+            self.0.buffers.room()
+        } else {
+            BufferRoom::None
+        }
+    }
+
+    /// Allows [`crate::Content::Encoded`], once no release that cannot replay it opens the directory.
+    pub fn allow_encoded(&self) {
+        self.0.allows_encoded.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Journal::allow_encoded`] was called.
+    #[must_use]
+    pub fn allows_encoded(&self) -> bool {
+        self.0.allows_encoded.load(Ordering::Relaxed)
+    }
+
     /// The current metrics.
     #[must_use]
     pub fn sample(&self) -> JournalSample {
@@ -235,31 +266,12 @@ impl Journal {
         }
     }
 
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.0.is_enabled.load(Ordering::Relaxed)
-    }
-
     pub(crate) fn replays(&self) -> &Semaphore {
         &self.0.replays
     }
 
-    /// Limits all append buffers together to `bytes`, which matters while the device stalls.
-    pub fn set_buffer_limit(&self, bytes: usize) {
-        self.0.buffered_max.store(bytes, Ordering::Relaxed);
-    }
-
-    /// The bytes in all append buffers.
-    #[must_use]
-    pub fn buffered_bytes(&self) -> usize {
-        self.0.buffered.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn has_buffer_room(&self) -> bool {
-        self.buffered_bytes() < self.0.buffered_max.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn buffered(&self) -> &AtomicUsize {
-        &self.0.buffered
+    pub(crate) fn decode(&self) -> Decode {
+        self.0.decode
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {

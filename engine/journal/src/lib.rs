@@ -1,7 +1,7 @@
 //! The write-ahead journal: makes small appends to many files durable with one write (ADR 33).
 //!
-//! The journal is a physical redo log. An entry is a path, a position and bytes, and is read only
-//! after a crash or a failed fsync. The entries of one file between two of its fsyncs form a *run*:
+//! The journal is a physical redo log. An entry is a path, a position and bytes, which the owner may
+//! have compressed. It is read only after a crash or a failed fsync. The entries of one file between two of its fsyncs form a *run*:
 //!
 //! ```text
 //!  Commit::add           the owner fsyncs the file,            the manifest is written
@@ -33,9 +33,9 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use buffer::AppendBuffer;
-pub use commit::Commit;
-pub use format::{DIR, MANIFEST};
+pub use buffer::{BufferRoom, Buffers, Charge};
+pub use commit::{Commit, Content};
+pub use format::{DIR, Decode, MANIFEST};
 pub use journal::{Journal, JournalSample};
 pub use recovery::{ReplayReport, needs_replay};
 pub use replay::replay_in_place;

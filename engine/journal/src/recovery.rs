@@ -8,7 +8,7 @@ use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
 
 use crate::Journal;
 use crate::files::Files;
-use crate::format::{DIR, Entry, dir_of};
+use crate::format::{DIR, Decode, Entry, dir_of};
 use crate::manifest::{COUNTER_END, Manifest, ManifestFile};
 use crate::reader::scan;
 use crate::replay::Replay;
@@ -45,6 +45,7 @@ impl Journal {
     /// must repair the disk.
     pub fn open<'a>(
         runtime: &'a Runtime,
+        decode: Decode,
         on_sync_error: &'a dyn Fn(),
     ) -> LocalBoxFuture<'a, Result<(Self, ReplayReport), DiskError>> {
         Box::pin(async move {
@@ -54,12 +55,12 @@ impl Journal {
                 Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),
                 Err(_) if file.is_some() => Vec::new(),
                 Err(_) => {
-                    let journal = Self::new(runtime, State::default(), Store::default());
+                    let journal = Self::new(runtime, decode, State::default(), Store::default());
                     return Ok((journal, ReplayReport::default()));
                 }
             };
             let manifest: Manifest = manifest.unwrap_or_default();
-            let replay = Replay::run(runtime, &manifest, on_sync_error).await?;
+            let replay = Replay::run(runtime, decode, &manifest, on_sync_error).await?;
             let unrestored = replay.unrestored();
             let report = ReplayReport {
                 files: replay.targets.len(),
@@ -98,7 +99,7 @@ impl Journal {
             let next_no = reachable.max().map_or(0, |no| no + 1);
             let files = Files::found(&manifest.files, obsolete);
             let state = State::recovered(runs, files, manifest.is_corrupt || replay.is_corrupt);
-            let journal = Self::new(runtime, state, Store::found(file, next_no));
+            let journal = Self::new(runtime, decode, state, Store::found(file, next_no));
             journal.lock().last_replay = LastReplay {
                 unrestored,
                 ended: runtime.mono(),
@@ -109,21 +110,24 @@ impl Journal {
     }
 }
 
-/// Whether the files on `disk` may lack bytes that only the journal holds, as after a power loss.
+/// Whether the files on `disk` may lack bytes that only the journal holds, as after a crash.
 /// Changes nothing, and is exact only if no broker runs on `disk`.
 ///
 /// # Errors
 /// The journal cannot be read.
-pub fn needs_replay(disk: &Disk) -> Result<bool, DiskError> {
+pub fn needs_replay(disk: &Disk, decode: Decode) -> Result<bool, DiskError> {
     let Some((_, manifest)) = ManifestFile::open(disk)? else {
         return Ok(false);
     };
     let is_applied = |entry: Entry<'_>| {
-        let mut found = vec![0; entry.bytes.len()];
+        let Some(bytes) = entry.restored(decode) else {
+            return false;
+        };
+        let mut found = vec![0; bytes.len()];
         let read = disk
             .open(entry.path)
             .and_then(|file| file.read_at(entry.position, &mut found));
-        read.is_ok_and(|len| found[..len] == *entry.bytes)
+        read.is_ok_and(|len| found[..len] == *bytes)
     };
     let mut is_complete = !manifest.is_corrupt;
     for file in &manifest.files {

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
-use highwater_types::Knob;
+use highwater_types::{Knob, plant};
 
-use crate::format::{Entry, dir_of};
+use crate::format::{Decode, dir_of};
 use crate::manifest::{Manifest, ManifestFile};
 use crate::reader::scan;
 use crate::restore::Unrestored;
@@ -43,13 +43,13 @@ pub(crate) struct Target {
 ///
 /// # Errors
 /// The journal cannot be read.
-pub fn replay_in_place(disk: &Disk) -> Result<(), DiskError> {
+pub fn replay_in_place(disk: &Disk, decode: Decode) -> Result<(), DiskError> {
     let Some((_, manifest)) = ManifestFile::open(disk)? else {
         return Ok(());
     };
     (0..manifest.files.len())
         .try_fold(Replay::default(), |replay, at| {
-            replay.apply(disk, &manifest, at)
+            replay.apply(disk, decode, &manifest, at)
         })
         .map(drop)
 }
@@ -61,6 +61,7 @@ impl Replay {
     /// The journal cannot be read; retry later. For other files, see [`Replay::unrestored`].
     pub(crate) async fn run(
         runtime: &Runtime,
+        decode: Decode,
         manifest: &Manifest,
         on_sync_error: &dyn Fn(),
     ) -> Result<Self, DiskError> {
@@ -68,7 +69,7 @@ impl Replay {
         for at in 0..manifest.files.len() {
             let (disk, manifest) = (runtime.disk().clone(), manifest.clone());
             replay = runtime
-                .compute(move || replay.apply(&disk, &manifest, at))
+                .compute(move || replay.apply(&disk, decode, &manifest, at))
                 .await?;
         }
         // All fsyncs start before the first is awaited.
@@ -99,17 +100,32 @@ impl Replay {
     }
 
     /// Writes the live entries of the journal file with index `at`.
-    fn apply(mut self, disk: &Disk, manifest: &Manifest, at: usize) -> Result<Self, DiskError> {
+    fn apply(
+        mut self,
+        disk: &Disk,
+        decode: Decode,
+        manifest: &Manifest,
+        at: usize,
+    ) -> Result<Self, DiskError> {
         let is_intact = scan(disk, manifest.files[at], |entry| {
             if !manifest.is_live(entry.run) {
                 return;
             }
-            self.bytes += entry.bytes.len() as u64;
+            plant!("journal-ignores-encoded" => if entry.is_encoded { return });
+            let Some(bytes) = entry.restored(decode) else {
+                self.is_corrupt = true;
+                return;
+            };
+            self.bytes += bytes.len() as u64;
             if let Some(target) = self.targets.get_mut(entry.path) {
-                return target.push(entry);
+                return target.push(entry.run, entry.position, &bytes);
             }
             let target = self.targets.entry(entry.path.to_owned());
-            target.or_insert(Target::open(disk, entry.path)).push(entry);
+            (target.or_insert(Target::open(disk, entry.path))).push(
+                entry.run,
+                entry.position,
+                &bytes,
+            );
         })?;
         self.is_corrupt |= !is_intact;
         self.targets.values_mut().for_each(Target::write);
@@ -128,15 +144,14 @@ impl Target {
         }
     }
 
-    fn push(&mut self, entry: Entry<'_>) {
-        self.runs.insert(entry.run);
+    fn push(&mut self, run: RunId, position: u64, bytes: &[u8]) {
+        self.runs.insert(run);
         let len = self.pending.len();
-        if len >= WRITE_BYTES.get() || entry.position.checked_sub(self.position) != Some(len as u64)
-        {
+        if len >= WRITE_BYTES.get() || position.checked_sub(self.position) != Some(len as u64) {
             self.write();
-            self.position = entry.position;
+            self.position = position;
         }
-        self.pending.extend_from_slice(entry.bytes);
+        self.pending.extend_from_slice(bytes);
     }
 
     fn write(&mut self) {

@@ -93,7 +93,7 @@ impl Journal {
     /// Replays the failed runs of all directories in one pass.
     async fn replay_failed_runs(&self) {
         let (dirs, manifest) = self.lock().state.failed_runs();
-        let replay = Replay::run(self.runtime(), &manifest, &|| {}).await;
+        let replay = Replay::run(self.runtime(), self.decode(), &manifest, &|| {}).await;
         let (mut found, of_others) = match replay {
             Ok(replay) => (
                 replay.unrestored(),

@@ -89,7 +89,7 @@ impl State {
     pub(crate) fn should_roll(&self, len: u64) -> bool {
         let active = self.files.active();
         self.files.has_spare()
-            && active.is_none_or(|it| it.address.position > 0 && it.free_bytes() < len)
+            && active.is_none_or(|it| it.address.position > 0 && it.replay_len + len > it.file.len)
     }
 
     pub(crate) fn roll(&mut self, salt: u64, now: Duration) {
@@ -102,8 +102,7 @@ impl State {
     /// Asks for a spare if a commit of about `len` bytes brings the need near. Returns whether the
     /// request is new.
     pub(crate) fn request_spare(&mut self, len: u64, now: Duration) -> bool {
-        let is_near =
-            (self.files.active()).is_none_or(|it| it.address.position + len > it.file.len / 4);
+        let is_near = (self.files.active()).is_none_or(|it| it.replay_len + len > it.file.len / 4);
         let may_ask = self.files.file_len() > 0 && now >= self.paused_until;
         is_near && may_ask && !std::mem::replace(&mut self.wants_spare, true)
     }
@@ -122,9 +121,9 @@ impl State {
         extended.or_else(|| has_room.then(|| self.runs.begin(dir, file, end, now)))
     }
 
-    /// Records a successful commit of `len` bytes.
-    pub(crate) fn on_commit(&mut self, len: u64, now: Duration) {
-        self.files.advance(len);
+    /// Records a successful commit of `len` bytes, which restore `saved_len` more.
+    pub(crate) fn on_commit(&mut self, len: u64, saved_len: u64, now: Duration) {
+        self.files.advance(len, saved_len);
         self.unrecorded.get_or_insert((now, 0)).1 += 1;
     }
 

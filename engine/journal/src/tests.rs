@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_runtime::{BLOCK_BYTES, File};
 use highwater_sim_runtime::{Tear, TestRuntime};
 
-use crate::{DIR, Journal, MANIFEST, needs_replay};
+use crate::{Content, DIR, Journal, MANIFEST, needs_replay};
 
 const LOSE_ALL: Tear = Tear {
     unit: 512,
@@ -39,7 +39,9 @@ impl World {
     }
 
     fn open(rt: TestRuntime) -> Self {
-        let (journal, _) = rt.block_on(Journal::open(&rt, &|| {})).expect("it opens");
+        let (journal, _) = rt
+            .block_on(Journal::open(&rt, decode, &|| {}))
+            .expect("it opens");
         Self { rt, journal }
     }
 
@@ -63,7 +65,7 @@ impl World {
     fn append(&self, dir: &str, bytes: &[u8]) -> bool {
         let position = self.file(dir).append(&[bytes]).expect("space");
         let mut commit = self.rt.block_on(self.journal.begin_commit());
-        let is_added = commit.add(&format!("{dir}/f"), position, bytes);
+        let is_added = commit.add(&format!("{dir}/f"), position, &[Content::Plain(bytes)]);
         let is_committed = self.rt.block_on(commit.write()).is_ok() && is_added;
         if !is_committed {
             self.fsync(dir);
@@ -102,6 +104,58 @@ impl World {
     }
 }
 
+/// An encoded entry is a byte, and how many hundreds of it there are.
+fn decode(entry: &[u8]) -> Option<Vec<u8>> {
+    let &[byte, hundreds] = entry else {
+        return None;
+    };
+    Some(vec![byte; 100 * usize::from(hundreds)])
+}
+
+fn commit_encoded(world: &World, entry: &[u8], plain: &[u8]) {
+    let position = world.file("a").append(&[b"<", plain, b">"]).expect("space");
+    let encoded = Content::Encoded {
+        bytes: entry,
+        plain_len: plain.len(),
+    };
+    let mut commit = world.rt.block_on(world.journal.begin_commit());
+    assert!(commit.add(
+        "a/f",
+        position,
+        &[Content::Plain(b"<"), encoded, Content::Plain(b">")]
+    ));
+    world.rt.block_on(commit.write()).expect("no fault");
+    world.rt.advance(Duration::from_millis(1));
+}
+
+#[test]
+fn replay_restores_an_encoded_entry_between_plain_ones() {
+    let world = World::new(TINY);
+    commit_encoded(&world, &[b'x', 1], &[b'x'; 100]);
+    assert_eq!(needs_replay(world.rt.disk(), decode), Ok(false));
+    assert_eq!(
+        world.lose_power().content("a"),
+        [&b"<"[..], &[b'x'; 100], b">"].concat()
+    );
+}
+
+#[test]
+fn an_entry_that_cannot_be_decoded_is_corruption() {
+    let world = World::new(TINY);
+    commit_encoded(&world, b"?", b"xx");
+    assert!(world.lose_power().journal.is_corrupt());
+}
+
+#[test]
+fn encoded_entries_are_reclaimed_by_the_size_that_they_restore() {
+    let world = World::new(TINY);
+    // As many commits of one block would fill only one and a half files.
+    for _ in 0..6 {
+        commit_encoded(&world, &[b'x', 200], &[b'x'; 20_000]);
+    }
+    assert!(world.journal.is_reclaim_due());
+}
+
 /// Three commits, at the first three blocks of `journal/0.wal`.
 fn three_commits() -> World {
     let world = World::new(TINY);
@@ -112,9 +166,9 @@ fn three_commits() -> World {
 #[test]
 fn replay_restores_what_a_power_loss_took_and_removes_the_journal() {
     let world = three_commits();
-    assert_eq!(needs_replay(world.rt.disk()), Ok(false));
+    assert_eq!(needs_replay(world.rt.disk(), decode), Ok(false));
     let rt = world.rt.power_loss(LOSE_ALL);
-    assert_eq!(needs_replay(rt.disk()), Ok(true));
+    assert_eq!(needs_replay(rt.disk(), decode), Ok(true));
     let world = World::open(rt);
     assert!(!world.has_journal());
     assert_eq!(world.lose_power().content("a"), b"13");
@@ -221,7 +275,7 @@ fn read_errors_that_pass_lose_no_commit() {
     for count in 1..12 {
         let rt = three_commits().rt.power_loss(LOSE_ALL);
         rt.sim_disk().fail_reads(count);
-        while rt.block_on(Journal::open(&rt, &|| {})).is_err() {}
+        while rt.block_on(Journal::open(&rt, decode, &|| {})).is_err() {}
         rt.sim_disk().end_failures();
         assert_eq!(World::open(rt).content("a"), b"13", "{count} errors");
     }
@@ -304,8 +358,11 @@ fn a_journal_of_a_newer_version_is_neither_replayed_nor_removed() {
             files(),
             highwater_runtime::DiskError::unknown_format(MANIFEST),
         );
-        assert_eq!(needs_replay(rt.disk()), Err(error.clone()));
-        assert_eq!(rt.block_on(Journal::open(&rt, &|| {})).err(), Some(error));
+        assert_eq!(needs_replay(rt.disk(), decode), Err(error.clone()));
+        assert_eq!(
+            rt.block_on(Journal::open(&rt, decode, &|| {})).err(),
+            Some(error)
+        );
         assert!(files() == before);
     }
 }

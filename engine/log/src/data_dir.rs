@@ -146,7 +146,11 @@ impl DataDir {
             let checkpoints = read_checkpoints(&disk)?;
             let (incarnations, losses) = (incarnations::load(&disk)?, possible_loss::load(&disk)?);
             let invalidate_page_cache = || drop(disk.remove(page_cache::FILE));
-            let (journal, replayed) = Journal::open(rt, &invalidate_page_cache).await?;
+            let (journal, replayed) =
+                Journal::open(rt, crate::decode_entry, &invalidate_page_cache).await?;
+            if identity.level >= ClusterLevel::COMPRESSED_JOURNAL {
+                journal.allow_encoded();
+            }
             let page_cache_trusted = has(page_cache::FILE) && replayed.failed_files == 0;
             plant!("page-cache-trusted" => let page_cache_trusted = true);
             let same_boot = page_cache::same_boot(&disk);

@@ -21,12 +21,14 @@ mod error;
 #[cfg(debug_assertions)]
 pub mod fuzz;
 mod index;
+mod journal_entry;
 mod local_log;
 mod log;
 mod meta;
 mod offline;
 mod packed;
 mod partition_dir;
+mod plain_file;
 mod producer_state;
 mod report;
 mod scan;
@@ -48,8 +50,9 @@ pub use data_dir::{
 };
 pub use epochs::{EpochEntry, LeaderEpochCache};
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
-pub use highwater_journal::{JournalSample, ReplayReport, needs_replay};
+pub use highwater_journal::{JournalSample, ReplayReport};
 pub use index::delete_partition_index;
+pub use journal_entry::{decode_entry, needs_replay};
 pub use local_log::{
     LocalLog, MaxTimestamps, PackingPolicy, Prefetch, SegmentInfo, SegmentRange, SegmentScrub,
     TimestampAndOffset,

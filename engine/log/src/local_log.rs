@@ -31,6 +31,7 @@ use crate::index::{IndexEntry, KV_BYTES, KvIndex, PositionIndex, delta};
 use crate::log::DirtyFiles;
 use crate::packed::SegmentFile;
 use crate::partition_dir::PartitionDir;
+use crate::plain_file::PlainFile;
 use crate::segment::{FIRST_BATCH_AT, Segment};
 use crate::segment_size::STORE_INTERVAL_BYTES;
 use crate::segments::Segments;
@@ -132,7 +133,12 @@ impl LocalLog {
         now_ms: i64,
         dirty: &mut DirtyFiles,
     ) -> Result<(), DiskError> {
+        // Only the active segment has a write buffer.
+        self.buffered_file().map_or(Ok(()), PlainFile::flush)?;
         let file = self.create_segment_file(no, start, now_ms)?;
+        if let Some(sealed) = self.buffered_file() {
+            sealed.release();
+        }
         let mut segment = Segment::new(&self.dir, no, start, now_ms, FIRST_BATCH_AT, file);
         let cache = segment.cache_mut();
         cache.index = Some(PositionIndex::default());
@@ -145,6 +151,11 @@ impl LocalLog {
         };
         dirty.mark_dir();
         Ok(())
+    }
+
+    /// The only file that may have a write buffer.
+    pub(crate) fn buffered_file(&mut self) -> Option<&PlainFile> {
+        self.segments.last_mut()?.plain_file()
     }
 
     /// Creates a segment file that contains only its header.

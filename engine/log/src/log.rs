@@ -19,6 +19,7 @@ mod close;
 mod compaction;
 mod create;
 mod dirty_files;
+mod flush;
 mod follow;
 mod journaled;
 mod leftovers;
@@ -47,6 +48,7 @@ mod sync_progress;
 mod tests;
 mod transactions;
 mod truncate;
+mod uncommitted;
 pub(crate) mod unsynced_acks;
 
 use highwater_record::CrcSeed;

@@ -12,6 +12,7 @@ use crate::index::{IndexEntry, PositionIndex};
 use crate::log::SegmentAborts;
 use crate::packed::{BlockCache, PartialState, SegmentFile};
 use crate::partition_dir::PartitionDir;
+use crate::plain_file::{Buffering, PlainFile};
 use crate::scan::{BatchScanner, ScanError};
 use crate::segment_size::SegmentSize;
 use crate::verified::VerifiedRanges;
@@ -194,10 +195,18 @@ impl Segment {
     }
 
     /// Appends complete batches to the file of the active segment, and returns their position. The
-    /// caller then advances `len` and `end`.
+    /// caller then advances `len` and `end`. With `buffering`, they stay in the write buffer.
     #[inline]
-    pub(crate) fn append(&mut self, bytes: &[u8]) -> Result<u64, DiskError> {
-        let position = self.active_file().append(&[bytes])?;
+    pub(crate) fn append(
+        &mut self,
+        bytes: &[u8],
+        buffering: Option<Buffering<'_>>,
+    ) -> Result<u64, DiskError> {
+        let file = self.active_file().writable("append")?;
+        let position = match buffering {
+            Some(how) => file.append_buffered(bytes, how)?,
+            None => file.append(&[bytes])?,
+        };
         assert_eq!(
             position,
             self.len,
@@ -205,6 +214,11 @@ impl Segment {
             self.name()
         );
         Ok(position)
+    }
+
+    /// The file of this segment if it is plain and open, as that of an active segment with appends is.
+    pub(crate) fn plain_file(&mut self) -> Option<&PlainFile> {
+        self.cache_mut().file.as_ref()?.writable("append").ok()
     }
 
     /// The file of the active segment, which is always open.

@@ -1,7 +1,7 @@
 //! The produce path: appends batches and acknowledges them once they are committed.
 //!
 //! ```text
-//!  append --> page cache --+--> the leader fsyncs (`sync`) -------------+--> `high_watermark`
+//!  append --> the log -----+--> the leader fsyncs (`sync`) -------------+--> `high_watermark`
 //!     |                    +--> followers fetch (`leader`), and fsync --+          |
 //!     +--> delayed produce (`delayed_produce`) <-------------- completes ----------+
 //! ```
@@ -72,7 +72,7 @@ impl Partition {
     /// Appends a batch as the leader. Batches are appended in call order. Kafka:
     /// `appendRecordsToLeader`.
     ///
-    /// `original` is the batch as the producer sent it, for the tail cache. Pass `None` if it
+    /// `original` is the batch as the producer sent it, for the tail cache and the journal. Pass `None` if it
     /// differs from the stored batch (log append time, corrected fields).
     ///
     /// # Errors
@@ -220,7 +220,10 @@ impl ReplicaState {
         now_ms: i64,
     ) -> Result<highwater_log::Appended, ProduceError> {
         let epoch = self.epoch;
-        let appended = match self.log.append(batch, epoch, now_ms) {
+        let appended = match self
+            .log
+            .append_from(batch, original.as_deref(), epoch, now_ms)
+        {
             Ok(appended) => appended,
             Err(error) => {
                 if let Some(failure) = self.log.failure().cloned() {

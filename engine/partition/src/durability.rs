@@ -15,7 +15,8 @@ impl ReplicaState {
             if !self.has_lost_records() || self.role.is_leader() {
                 self.log.end_unsynced_acks();
             }
-        } else if self.config.fsync && self.log.allow_unsynced_acks() {
+        } else if self.config.fsync && self.log.allow_unsynced_acks() && self.flush_write_buffer() {
+            // From now on an acknowledged record may be only in the page cache, never only in this process.
             self.config.fsync = false;
             self.log.set_journal(None);
         }

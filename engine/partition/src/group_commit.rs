@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use highwater_journal::{Commit, Journal};
 use highwater_log::SyncDone;
@@ -17,6 +18,10 @@ use highwater_runtime::{Lock, Runtime};
 use highwater_types::Knob;
 
 use crate::Partition;
+use crate::write_buffers::WriteBuffers;
+
+/// The write buffers are flushed when no commit has run for this long.
+const PAUSE: Knob<Duration> = Knob::new("journal.pause.ms", Duration::from_millis(2));
 
 /// The number of concurrent fsyncs that reclaim journal space. They share the device with commits.
 const RECLAIM_TASKS_MAX: Knob<usize> = Knob::new("journal.reclaim.tasks", 4);
@@ -26,6 +31,7 @@ pub struct GroupCommit {
     runtime: Runtime,
     journal: Journal,
     state: Lock<State>,
+    write_buffers: WriteBuffers,
 }
 
 /// Invariant: while a partition is queued, the commit task runs.
@@ -34,6 +40,10 @@ struct State {
     /// The partitions of the next commit.
     queue: Vec<Weak<Partition>>,
     is_committing: bool,
+    /// Counts the starts of the commit task.
+    starts: u64,
+    /// Whether a task waits for a pause in the commits.
+    awaits_pause: bool,
     reclaim_tasks: usize,
     /// All partitions, by directory.
     partitions: BTreeMap<String, Weak<Partition>>,
@@ -57,11 +67,22 @@ impl GroupCommit {
             runtime: runtime.clone(),
             journal: journal.clone(),
             state: Lock::default(),
+            write_buffers: WriteBuffers::default(),
         })
     }
 
-    /// Starts the fsyncs that the journal asks for. Call it periodically, for idle partitions.
-    pub fn reclaim(self: &Arc<Self>) {
+    /// Starts the flush of the write buffers, and the fsyncs that the journal asks for. Call it
+    /// periodically, for idle partitions.
+    pub fn maintain(self: &Arc<Self>) {
+        if !self.write_buffers.is_empty() {
+            let this = Arc::clone(self);
+            let flush = async move { this.write_buffers.flush().await };
+            self.runtime.spawn("journal-flush", flush);
+        }
+        self.reclaim();
+    }
+
+    fn reclaim(self: &Arc<Self>) {
         if self.journal.is_reclaim_due() {
             let running = std::mem::replace(
                 &mut self.state.lock().reclaim_tasks,
@@ -98,6 +119,7 @@ impl GroupCommit {
         let mut state = self.state.lock();
         state.queue.push(Weak::clone(partition));
         if !std::mem::replace(&mut state.is_committing, true) {
+            state.starts += 1;
             self.runtime
                 .spawn("journal-commit", Arc::clone(self).run_commits());
         }
@@ -114,7 +136,7 @@ impl GroupCommit {
             }
             let is_durable = commit.write().await.is_ok();
             for (partition, done) in added.drain(..) {
-                finish_journal_commit(&partition, done, is_durable);
+                finish_journal_commit(&partition, done, is_durable, &self.write_buffers);
             }
             self.reclaim();
             // A commit that wrote nothing has not let any other task run.
@@ -123,9 +145,34 @@ impl GroupCommit {
             if state.queue.is_empty() {
                 state.is_committing = false;
                 state.check();
+                if !self.write_buffers.is_empty()
+                    && !std::mem::replace(&mut state.awaits_pause, true)
+                {
+                    let flush = Arc::clone(&self).flush_in_pause();
+                    self.runtime.spawn("journal-flush", flush);
+                }
                 return;
             }
         }
+    }
+
+    /// Flushes the write buffers after a [`PAUSE`]. If commits are running by then, their task starts
+    /// this one again when it ends.
+    async fn flush_in_pause(self: Arc<Self>) {
+        loop {
+            let starts = self.state.lock().starts;
+            self.runtime.sleep(PAUSE.get()).await;
+            let mut state = self.state.lock();
+            if state.is_committing {
+                state.awaits_pause = false;
+                return;
+            }
+            if state.starts == starts {
+                state.awaits_pause = false;
+                break;
+            }
+        }
+        self.write_buffers.flush().await;
     }
 
     async fn run_reclaims(self: Arc<Self>) {
@@ -165,11 +212,17 @@ fn add_to_commit(partition: &Arc<Partition>, commit: &mut Commit) -> Option<Sync
 }
 
 /// Advances the high watermark of `partition` after a commit, and begins its next sync.
-fn finish_journal_commit(partition: &Arc<Partition>, done: SyncDone, is_durable: bool) {
+fn finish_journal_commit(
+    partition: &Arc<Partition>,
+    done: SyncDone,
+    is_durable: bool,
+    buffers: &WriteBuffers,
+) {
     let state = &mut *partition.lock();
     let duration = state.sync.end_job(partition.runtime.mono());
     state.config.counters.fsyncs.observe(duration);
     state.log.finish_journal_commit(done, is_durable);
+    buffers.watch(state);
     state.on_synced();
     state.begin_next_sync();
 }

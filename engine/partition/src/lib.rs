@@ -78,6 +78,7 @@ mod timestamps;
 mod transactions;
 mod truncation;
 mod verification;
+mod write_buffers;
 
 pub use append::{Ack, Acks, Appended, AppendedBatches};
 pub use cleaner::{CleaningHold, PassReport, SegmentTotals};

@@ -39,6 +39,8 @@ pub(crate) struct SyncState {
     /// Recovered records must be synced up to this offset before any read is served. A previous
     /// incarnation may have served them, and clients must never see the high watermark move back.
     recovery_end: Option<Offset>,
+    /// Whether [`crate::write_buffers::WriteBuffers`] lists the partition.
+    pub(crate) is_buffer_watched: bool,
 }
 
 /// How long the oldest disk operation in progress has taken, relative to a time limit.

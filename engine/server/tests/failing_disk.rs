@@ -337,9 +337,11 @@ fn a_failure_is_logged_with_its_reason_and_its_repetition_is_not() {
         let mut client = KafkaClient::connect(&world, &address).await;
         client.auto_create("t").await;
         let mut reported = Vec::new();
+        // A smaller batch would be acknowledged from the journal before its write fails.
+        let value = "a".repeat(40_000);
         for _ in 0..5 {
             world.sim_disk().fail_appends(1);
-            let rejected = client.produce("t", &batch_of(&["a"])).await;
+            let rejected = client.produce("t", &batch_of(&[&value])).await;
             assert_eq!(rejected.error_code, REQUEST_TIMED_OUT);
             world.sleep(Duration::from_secs(2)).await;
             reported.extend(world.take_log());

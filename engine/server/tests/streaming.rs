@@ -68,6 +68,8 @@ fn a_response_ends_before_a_corrupt_batch_and_the_next_fetch_reports_it() {
                 file.windows(text.len())
                     .position(|it| it == text.as_bytes())
             };
+            // The write buffer is flushed.
+            world.sleep(Duration::from_millis(10)).await;
             let at = world.sim_disk().peek("t-0/0.msg", find).flatten();
             assert!((world.sim_disk()).corrupt("t-0/0.msg", at.expect("the value") as u64, 3));
 

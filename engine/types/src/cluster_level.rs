@@ -15,7 +15,7 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
     (
         ClusterLevel::UPTIME,
         "0.3.0",
-        "Time in which the cluster did not run does not count for retention. Default limits keep what MQTT sessions and bridges wait for. Health reports backlogs on every broker, and losses until they are acknowledged. A backup has no partial transactions. A backup has the links. A pull link copies share groups, removes the group offsets that its source has deleted, notices lost tombstones, and delivers no old records as live MQTT messages. A push link copies raised limits. A broker that was fenced stores no publishes of MQTT connections that were replaced meanwhile. A device that begins to log in keeps its session, and a new user replays nothing of a deleted one with that name.",
+        "Time in which the cluster did not run does not count for retention. Default limits keep what MQTT sessions and bridges wait for. Health reports backlogs on every broker, and losses until they are acknowledged. A backup has no partial transactions. A backup has the links. A pull link copies share groups, removes the group offsets that its source has deleted, notices lost tombstones, and delivers no old records as live MQTT messages. A push link copies raised limits. A broker that was fenced stores no publishes of MQTT connections that were replaced meanwhile. A device that begins to log in keeps its session, and a new user replays nothing of a deleted one with that name. The journal takes compressed batches.",
     ),
 ];
 
@@ -39,6 +39,8 @@ impl ClusterLevel {
     /// The level at which a client that logs in can continue its anonymous session, and the metadata has
     /// the time at which a deleted user name was used again.
     pub const CHANGED_USERS: Self = Self(3);
+    /// The level at which the journal holds a large compressed batch as its producer sent it.
+    pub const COMPRESSED_JOURNAL: Self = Self(3);
     /// The highest level of this release.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
     /// The next level, as the tests of rolling upgrades imagine it: it adds one group setting and

@@ -6,8 +6,9 @@ use std::time::Duration;
 use highwater_runtime::DiskError;
 use highwater_sim_runtime::{Tear, between, stream};
 
+use super::decode;
 use super::{LOSE_ALL, TINY, World};
-use crate::Journal;
+use crate::{Content, Journal};
 
 const DIRS: [&str; 2] = ["a", "b"];
 
@@ -43,7 +44,7 @@ fn crash_after(seed: u64, count: u64) -> bool {
         _ => world.rt.power_loss(LOSE_ALL),
     };
     rt.sim_disk().crash_after_operations(count % 8 + 1);
-    drop(rt.block_on(Journal::open(&rt, &|| {})));
+    drop(rt.block_on(Journal::open(&rt, decode, &|| {})));
     let world = World::open(rt.power_loss(Tear::default())).lose_power();
     assert!(
         !world.journal.is_corrupt() && world.journal.incomplete_dirs().is_empty(),
@@ -95,7 +96,7 @@ async fn run(world: &World, seed: u64, promises: &mut [Promise; 2]) -> Result<()
             _ => {
                 let position = disk.open(&path)?.append(&[&bytes])?;
                 let mut commit = journal.begin_commit().await;
-                let is_added = commit.add(&path, position, &bytes);
+                let is_added = commit.add(&path, position, &[Content::Plain(&bytes)]);
                 if commit.write().await.is_err() || !is_added {
                     fsync(dir).await?;
                 }

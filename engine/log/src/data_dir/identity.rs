@@ -42,6 +42,9 @@ impl DataDir {
                 .publish(META, encode(&Identity { level, node_id }))
                 .await?;
             self.level.store(level.0, Ordering::Release);
+            if level >= ClusterLevel::COMPRESSED_JOURNAL {
+                self.journal.allow_encoded();
+            }
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use highwater_runtime::DiskError;
 use highwater_types::{LeaderEpoch, Offset};
 
 use super::Log;
+use super::uncommitted::NewBatches;
 use crate::error::AppendError;
 use crate::producer_state::{self, Verdict};
 use crate::scan::fingerprint;
@@ -38,6 +39,21 @@ impl Log {
     pub fn append(
         &mut self,
         batch: &mut StagedBatch,
+        epoch: LeaderEpoch,
+        now_ms: i64,
+    ) -> Result<Appended, AppendError> {
+        self.append_from(batch, None, epoch, now_ms)
+    }
+
+    /// Like [`Log::append`], for a batch that has exactly the records of the v2 batch `original`. The
+    /// journal may store that instead.
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    pub fn append_from(
+        &mut self,
+        batch: &mut StagedBatch,
+        original: Option<&[u8]>,
         epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
@@ -77,14 +93,18 @@ impl Log {
         }
         let base = self.end();
         batch.assign(self.local.dir.crc_seed, base, epoch);
-        let written = self.local.segments.active_mut().append(batch.bytes());
+        let new = NewBatches {
+            frames: batch.bytes(),
+            largest_len: batch.len(),
+            original,
+        };
+        let written = self.journaled.append(self.local.segments.active_mut(), new);
         let position = written.map_err(|error| self.on_append_error(error))?;
         let head = BatchHead {
             first_offset: base.plus(u64::from(batch.facts().base_delta)),
             facts: batch.facts().clone(),
         };
         self.local.active.last_fingerprint = Some(fingerprint(batch.bytes()));
-        self.journaled.on_append(batch.bytes());
         self.on_appended(&head, position, now_ms);
         self.check();
         Ok(Appended {

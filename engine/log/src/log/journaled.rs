@@ -4,19 +4,21 @@
 //! first sync job after a roll, a truncation or a reset releases them, so no sealed segment is
 //! shortened, replaced or removed while replay could still write to it.
 
-use highwater_journal::{AppendBuffer, Commit, Journal};
+use highwater_journal::{Commit, Journal};
 use highwater_runtime::DiskError;
 use highwater_types::{SegmentNo, plant};
 
 use super::sync_progress::SyncPoint;
+use super::uncommitted::{NewBatches, Uncommitted};
 use crate::checkpoint::LogCheckpoint;
 use crate::packed::SegmentFile;
+use crate::segment::Segment;
 
 /// What the journal holds of one log.
 #[derive(Default)]
 pub(super) struct Journaled {
     /// `None` if the log has never used a journal.
-    buffer: Option<AppendBuffer>,
+    uncommitted: Option<Uncommitted>,
     is_enabled: bool,
     /// The segment whose entries replay may apply.
     unreleased: Option<Unreleased>,
@@ -24,6 +26,8 @@ pub(super) struct Journaled {
     dirty_file: Option<SegmentFile>,
     /// Whether the next sync must be a sync job.
     needs_fsync: bool,
+    /// Whether the write buffer has found the disk full, so that an fsync could end no entries.
+    pub(super) lacks_space: bool,
     /// The checkpoint as of the last fsync, while the journal holds later bytes. Recovery thus
     /// verifies all that was replayed, and never relies on a commit that was lost.
     checkpoint: Option<LogCheckpoint>,
@@ -48,26 +52,39 @@ impl Journaled {
         self.is_enabled = journal.is_some();
         match journal {
             Some(journal) => {
-                self.buffer
-                    .get_or_insert_with(|| AppendBuffer::new(journal.clone()));
+                self.uncommitted
+                    .get_or_insert_with(|| Uncommitted::new(journal));
             }
             None => self.request_fsync(),
         }
     }
 
-    pub(super) fn on_append(&mut self, bytes: &[u8]) {
-        if let Some(buffer) = self.buffer.as_mut().filter(|_| self.is_enabled) {
-            buffer.push(bytes);
+    /// Appends `new` to the active `segment`, and returns its position.
+    ///
+    /// # Errors
+    /// As [`Segment::append`].
+    #[inline]
+    pub(super) fn append(
+        &mut self,
+        segment: &mut Segment,
+        new: NewBatches<'_>,
+    ) -> Result<u64, DiskError> {
+        match &mut self.uncommitted {
+            Some(uncommitted) if self.is_enabled => uncommitted.append(segment, new),
+            Some(uncommitted) => uncommitted.append_unbuffered(segment, new.frames),
+            None => segment.append(new.frames, None),
         }
     }
 
-    /// Whether the buffer has all `len` unsynced bytes.
-    pub(super) fn has_buffered(&self, len: u64) -> bool {
-        let buffered = self
-            .buffer
-            .as_ref()
-            .map_or(0, |buffer| buffer.bytes().len() as u64);
-        self.is_enabled && len > 0 && buffered == len
+    /// Whether a commit can take all bytes of the active `segment` from `position` on.
+    pub(super) fn has_buffered(&self, segment: &Segment, position: u64) -> bool {
+        self.is_enabled
+            && (self.uncommitted.as_ref()).is_some_and(|it| it.covers(segment, position))
+    }
+
+    /// Whether the next commit needs the write buffer.
+    pub(super) fn needs_buffer(&self) -> bool {
+        self.uncommitted.as_ref().is_some_and(|it| it.len() > 0)
     }
 
     pub(super) fn is_dirty(&self) -> bool {
@@ -75,7 +92,7 @@ impl Journaled {
     }
 
     pub(super) fn needs_fsync(&self) -> bool {
-        self.needs_fsync
+        self.needs_fsync && !self.lacks_space
     }
 
     pub(super) fn request_fsync(&mut self) {
@@ -92,7 +109,7 @@ impl Journaled {
             .is_some_and(|entries| entries.segment == segment && entries.end > position)
     }
 
-    /// Adds the buffer to `commit`, as the bytes after `synced` in `file`. `checkpoint` is the log's
+    /// Adds the buffered appends to `commit`, as the bytes after `synced` in `file`. `checkpoint` is the log's
     /// current one. Returns false if the journal is full.
     pub(super) fn add_to(
         &mut self,
@@ -102,7 +119,7 @@ impl Journaled {
         synced: &SyncPoint,
         checkpoint: LogCheckpoint,
     ) -> bool {
-        let buffer = self.buffer.as_mut().expect("bytes are buffered");
+        let uncommitted = self.uncommitted.as_mut().expect("bytes are buffered");
         let unreleased = self.unreleased.get_or_insert_with(|| Unreleased {
             segment: synced.segment,
             path: crate::segment::path(dir, synced.segment),
@@ -112,19 +129,24 @@ impl Journaled {
             unreleased.segment, synced.segment,
             "a sealed segment of {dir} has entries"
         );
-        let is_added = commit.add(&unreleased.path, synced.position, buffer.bytes());
+        let plain = file.writable("append").expect("it was appended to");
+        let is_added = plain.take_uncommitted(uncommitted.len(), |bytes| {
+            uncommitted.with_entries(bytes, |parts| {
+                commit.add(&unreleased.path, synced.position, parts)
+            })
+        });
         if is_added {
-            unreleased.end = synced.position + buffer.bytes().len() as u64;
+            unreleased.end = synced.position + uncommitted.len() as u64;
             self.dirty_file.get_or_insert_with(|| file.clone());
             self.checkpoint = Some(checkpoint);
         }
-        buffer.clear();
+        uncommitted.clear();
         is_added
     }
 
-    /// Empties the buffer, whose bytes a sync job covers.
-    pub(super) fn clear_buffer(&mut self) {
-        self.buffer.iter_mut().for_each(AppendBuffer::clear);
+    /// Forgets the buffered appends, which a sync job covers.
+    pub(super) fn clear_uncommitted(&mut self) {
+        self.uncommitted.iter_mut().for_each(Uncommitted::clear);
     }
 
     /// Takes the segment that a new job must fsync even if it has no bytes after the sync point.
@@ -136,7 +158,7 @@ impl Journaled {
     /// Begins a job that fsyncs all entries, and releases them unless their segment is `active`.
     pub(super) fn begin_fsync(&mut self, dir: &str, active: SegmentNo) -> Option<Reclaim> {
         self.unreleased.as_ref()?;
-        let journal = self.buffer.as_ref()?.journal().clone();
+        let journal = self.uncommitted.as_ref()?.journal().clone();
         journal.begin_fsync(dir);
         let releases = self
             .unreleased

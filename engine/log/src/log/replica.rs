@@ -8,6 +8,7 @@ use highwater_types::{LeaderEpoch, Offset, Position, SegmentBoundary, SegmentNo}
 
 use super::Log;
 use super::sync_progress::SyncPoint;
+use super::uncommitted::NewBatches;
 use crate::error::{ReadError, ReplicaError};
 use crate::local_log::SEGMENT_OFFSETS_MAX;
 use crate::scan::fingerprint;
@@ -117,12 +118,14 @@ impl Log {
         let start = self.local.start;
         let rolled = self.prepare_segment(segment, &heads, bytes.len(), now_ms)?;
         if let Some(last) = heads.last() {
-            let written = self.local.segments.active_mut().append(bytes);
-            let first_at = written.map_err(|error| self.on_replica_append_error(error))?;
-            let mut position = first_at;
+            let new = NewBatches {
+                frames: bytes,
+                largest_len: heads.iter().map(BatchHead::len).max().unwrap_or(0),
+                original: None,
+            };
+            let written = self.journaled.append(self.local.segments.active_mut(), new);
+            let mut position = written.map_err(|error| self.on_replica_append_error(error))?;
             for head in &heads {
-                self.journaled
-                    .on_append(&bytes[(position - first_at) as usize..][..head.len()]);
                 self.on_appended(head, position, now_ms);
                 position += head.len() as u64;
             }

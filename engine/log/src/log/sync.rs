@@ -13,10 +13,11 @@
 use bytes::Bytes;
 use highwater_journal::{Commit, Journal};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, FileBackend, Kv, KvOp};
-use highwater_types::{Offset, SegmentNo};
+use highwater_types::{Offset, SegmentNo, plant};
 
 use super::Log;
 use super::dirty_files::DirtyFiles;
+use super::flush::Entries;
 use super::journaled::Reclaim;
 use super::meta_file::MetaWrite;
 use super::snapshots::PendingSnapshot;
@@ -165,11 +166,16 @@ impl Log {
         if self.local.failed.is_some() || !self.sync.may_begin_job() || !self.needs_sync() {
             return None;
         }
-        if self.snapshots.is_due(&self.producers) {
+        let entries = self.flush_for_sync()?;
+        if !self.needs_sync() {
+            return None;
+        }
+        let ends_entries = entries == Entries::End;
+        if ends_entries && self.snapshots.is_due(&self.producers) {
             self.take_snapshot();
         }
-        self.journaled.clear_buffer();
-        let (journaled, file) = self.journaled.take_dirty().unzip();
+        let dirty = ends_entries.then(|| self.journaled.take_dirty());
+        let (journaled, file) = dirty.flatten().unzip();
         let mut files = Vec::from_iter(file);
         for segment in self.local.segments.iter() {
             let is_dirty = self.sync.is_behind(segment) || self.dirty.has_truncated(segment.no);
@@ -202,16 +208,22 @@ impl Log {
             }
         });
         self.sync.begin_job();
+        if !ends_entries {
+            // The checkpoint must not advance.
+            self.sync.invalidate_job();
+        }
         self.unsynced_acks.on_sync_begin();
         Some(SyncJob {
             meta,
             needs_meta: self.sync.has_pending_reset()
                 || (self.sync.blocks_appends() && self.compaction.is_overstated()),
-            ..self.job_for(files)
+            ..self.job_for(files, entries)
         })
     }
 
-    fn job_for(&mut self, files: Vec<SegmentFile>) -> SyncJob {
+    fn job_for(&mut self, files: Vec<SegmentFile>, entries: Entries) -> SyncJob {
+        let (dir, active) = (&self.local.dir.path, self.local.segments.active().no);
+        let reclaim = (entries == Entries::End).then(|| self.journaled.begin_fsync(dir, active));
         SyncJob {
             disk: self.local.dir.disk.clone(),
             dir: self.local.dir.path.clone(),
@@ -221,9 +233,7 @@ impl Log {
             meta: None,
             needs_meta: false,
             index_writes: self.local.index_store.take_pending(),
-            reclaim: self
-                .journaled
-                .begin_fsync(&self.local.dir.path, self.local.segments.active().no),
+            reclaim: reclaim.flatten(),
             point: self.point_at_end(),
             checkpoint: None,
         }
@@ -261,9 +271,7 @@ impl Log {
     pub fn can_sync_via_journal(&self) -> bool {
         let (last, synced) = (self.local.segments.active(), self.sync.point());
         last.no == synced.segment
-            && self
-                .journaled
-                .has_buffered(last.len.saturating_sub(synced.position))
+            && self.journaled.has_buffered(last, synced.position)
             && self.local.failed.is_none()
             && self.sync.is_settled()
             && !self.meta.is_due()
@@ -312,7 +320,9 @@ impl Log {
     /// Returns `None` if the next sync job does this instead, as when another background fsync
     /// `is_running`.
     pub fn begin_background_fsync(&mut self, is_running: bool) -> Option<SyncJob> {
-        if is_running || self.local.failed.is_some() || self.has_unsynced_structure() {
+        let flushes = true;
+        plant!("journal-reclaims-unwritten" => let flushes = self.failure().is_some());
+        if is_running || (flushes && self.flush().is_err()) || self.has_unsynced_structure() {
             self.journaled.request_fsync();
             return None;
         }
@@ -327,7 +337,7 @@ impl Log {
         }
         Some(SyncJob {
             checkpoint: Some(self.checkpoint_at_sync_point()),
-            ..self.job_for(vec![file])
+            ..self.job_for(vec![file], Entries::End)
         })
     }
 

@@ -24,7 +24,7 @@ pub fn is_encoded(block: &[u8]) -> bool {
 }
 
 /// A parsed block.
-pub(super) struct EncodedBlock<'a> {
+pub(crate) struct EncodedBlock<'a> {
     plain_len: usize,
     plain_crc: u32,
     pub(super) seed: CrcSeed,
@@ -34,7 +34,7 @@ pub(super) struct EncodedBlock<'a> {
 }
 
 /// One v2 batch. The pieces of a stored batch after the first have no facts.
-pub(super) struct Item<'a> {
+pub(crate) struct Item<'a> {
     pub(super) preceding_len: usize,
     pub(super) outline: BatchOutline<'a>,
     pub(super) header: BatchHeader,
@@ -88,7 +88,7 @@ impl<'a> EncodedBlock<'a> {
     }
 
     /// Returns the block for the stored batches `plain`.
-    pub(super) fn encode(plain: &[u8], seed: CrcSeed, columns: &[u8], items: &[u8]) -> Vec<u8> {
+    pub(crate) fn encode(plain: &[u8], seed: CrcSeed, columns: &[u8], items: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(17 + columns.len() + items.len());
         out.put_u8(KIND);
         out.put_u32(len_u32(plain.len()));
@@ -117,7 +117,7 @@ impl<'a> Item<'a> {
     }
 
     /// Appends the fields of an item that precede its v2 batch.
-    pub(super) fn put_prefix(preceding_len: usize, outline: BatchOutline<'_>, out: &mut BytesMut) {
+    pub(crate) fn put_prefix(preceding_len: usize, outline: BatchOutline<'_>, out: &mut BytesMut) {
         out.put_u32(len_u32(preceding_len));
         out.put_u8(outline.flags);
         out.put_u8(u8::try_from(outline.facts.len()).expect("the encoder checks the length"));

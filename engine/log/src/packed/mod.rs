@@ -26,6 +26,7 @@ pub use block_encoder::{BatchCodec, BlockEncoder};
 pub use block_read::BlockRead;
 pub use codec::{BlockCodec, compress_batches, decompress_batches};
 pub use encoded_block::is_encoded;
+pub(crate) use encoded_block::{EncodedBlock, Item};
 pub(crate) use format::Table;
 pub use format::{is_packed, unpack_intact_prefix};
 pub use packed_file::corrupt_blocks_len;

@@ -9,6 +9,7 @@ use highwater_types::{Offset, Position};
 
 use super::format::{PREAMBLE_BYTES, decode_preamble, has_other_version, read};
 use super::{BlockCache, PackedFile, Table, is_packed};
+use crate::plain_file::PlainFile;
 use crate::{Corruption, CorruptionKind};
 
 /// An open segment file. Clones refer to the same file.
@@ -20,7 +21,7 @@ pub struct SegmentFile(Format);
 
 #[derive(Clone)]
 enum Format {
-    Plain(File),
+    Plain(Arc<PlainFile>),
     Packed(Arc<PackedFile>),
 }
 
@@ -48,7 +49,7 @@ impl SegmentFile {
     }
 
     pub(crate) fn plain(file: File) -> Self {
-        Self(Format::Plain(file))
+        Self(Format::Plain(Arc::new(PlainFile::new(file))))
     }
 
     pub(crate) fn packed(file: File, path: &str, plain_len: u64, cache: &BlockCache) -> Self {
@@ -59,7 +60,7 @@ impl SegmentFile {
     /// The same file for one sequential reader, whose blocks stay out of the shared cache.
     pub(crate) fn into_sequential(self) -> Self {
         match self.0 {
-            Format::Plain(file) => Self::plain(file),
+            plain @ Format::Plain(_) => Self(plain),
             Format::Packed(packed) => Self(Format::Packed(Arc::new(packed.with_own_cache()))),
         }
     }
@@ -112,12 +113,12 @@ impl SegmentFile {
 
     fn on_disk(&self) -> &File {
         match &self.0 {
-            Format::Plain(file) => file,
+            Format::Plain(plain) => &plain.file,
             Format::Packed(packed) => &packed.file,
         }
     }
 
-    fn writable(&self, op: &'static str) -> Result<&File, DiskError> {
+    pub(crate) fn writable(&self, op: &'static str) -> Result<&PlainFile, DiskError> {
         match &self.0 {
             Format::Plain(file) => Ok(file),
             Format::Packed(packed) => Err(DiskError {
@@ -143,19 +144,20 @@ impl FileBackend for SegmentFile {
 
     fn rewrite(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError> {
         match &self.0 {
-            Format::Plain(file) => file.rewrite(position, bytes),
+            Format::Plain(plain) => plain.file.rewrite(position, bytes),
             // It got its name only after a successful fsync.
             Format::Packed(_) => Ok(()),
         }
     }
 
     fn write_at(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        self.writable("write")?.write_at(position, bytes)
+        self.writable("write")?.file.write_at(position, bytes)
     }
 
     fn read_at(&self, position: u64, into: &mut [u8]) -> Result<usize, DiskError> {
-        let Format::Packed(packed) = &self.0 else {
-            return self.on_disk().read_at(position, into);
+        let packed = match &self.0 {
+            Format::Plain(file) => return file.read_at(position, into),
+            Format::Packed(packed) => packed,
         };
         let left = packed.plain_len.saturating_sub(position);
         let bytes = packed.view(position..position + left.min(into.len() as u64))?;

@@ -7,7 +7,9 @@ use crate::GroupCommit;
 
 /// Sole replicas of `count` partitions. The first has one record, which created the journal.
 fn journaled(rt: &TestRuntime, count: u32) -> (Arc<GroupCommit>, Vec<TestPartition>) {
-    let (journal, _) = rt.block_on(Journal::open(rt, &|| {})).expect("it opens");
+    let (journal, _) = rt
+        .block_on(Journal::open(rt, highwater_log::decode_entry, &|| {}))
+        .expect("it opens");
     journal.set_limit(64 << 20);
     let group_commit = GroupCommit::new(rt, &journal);
     let partitions = Vec::from_iter((0..count).map(|partition| {
@@ -66,7 +68,7 @@ fn the_checkpoint_waits_for_the_fsync_but_acknowledgements_do_not() {
     append(partition, 1, "b").expect("space");
     rt.advance(Duration::from_secs(181));
     assert_eq!(partition.with_log(Log::checkpoint).synced, Offset(1));
-    group_commit.reclaim();
+    group_commit.maintain();
     rt.advance(SYNC / 10);
     append(partition, 2, "c").expect("space");
     rt.advance(SYNC + SYNC / 10);
@@ -85,7 +87,7 @@ fn periodic_producer_snapshots_are_written_beside_commits() {
         rt.advance(30 * SYNC);
     }
     rt.advance(Duration::from_secs(181));
-    group_commit.reclaim();
+    group_commit.maintain();
     rt.advance(SYNC / 10);
     append(partition, 141, "c").expect("space");
     rt.advance(SYNC + SYNC / 10);
@@ -116,4 +118,108 @@ fn a_full_disk_does_not_truncate_in_place_what_a_commit_in_progress_would_restor
     assert_eq!(log.synced(), Offset(1));
     assert!(log.truncate_to(Offset(1), NOW_MS).is_err());
     assert_eq!(log.truncate_to(Offset(2), NOW_MS).ok(), Some(Offset(2)));
+}
+
+/// Appends the record "b", which is then acknowledged and only in the write buffer and the journal.
+fn with_buffered_record(rt: &TestRuntime) -> (Arc<GroupCommit>, TestPartition, u64) {
+    let (group_commit, mut partitions) = journaled(rt, 1);
+    let (partition, len) = (partitions.remove(0), file_len(rt));
+    append(&partition, 1, "b").expect("space");
+    while partition.offsets().high_watermark < Offset(2) {
+        rt.advance(Duration::from_millis(1));
+    }
+    assert_eq!(file_len(rt), len);
+    (group_commit, partition, len)
+}
+
+fn file_len(rt: &TestRuntime) -> u64 {
+    rt.disk().open("orders-0/0.msg").expect("it exists").len()
+}
+
+fn stored_bytes(partition: &TestPartition) -> Vec<u8> {
+    let read = partition.with_log(|log| log.replica_read(Offset(0), 1 << 20));
+    read.expect("it is readable").bytes.to_vec()
+}
+
+#[test]
+fn a_buffered_record_is_read_at_once_and_written_in_a_pause() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (group_commit, partition, len) = with_buffered_record(&rt);
+    let read = stored_bytes(&partition);
+    rt.advance(SYNC);
+    let file = rt.disk().read("orders-0/0.msg").expect("it exists");
+    assert!(file.len() as u64 > len && file.ends_with(&read));
+    assert_eq!(stored_bytes(&partition), read);
+    assert_eq!(group_commit.journal().buffers().bytes(), 0);
+}
+
+#[test]
+fn a_busy_partition_writes_whole_blocks() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (_, partitions) = journaled(&rt, 1);
+    let mut lens = std::collections::BTreeSet::new();
+    for sequence in 1..150 {
+        append(&partitions[0], sequence, &"x".repeat(1_000)).expect("space");
+        rt.advance(SYNC / 2);
+        lens.insert(file_len(&rt));
+    }
+    assert_eq!(Vec::from_iter(lens)[1..], [64 << 10, 128 << 10]);
+}
+
+#[test]
+fn nothing_is_buffered_on_a_disk_that_is_short_of_space() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (group_commit, partitions) = journaled(&rt, 1);
+    rt.sim_disk().set_free(200 << 20);
+    group_commit.journal().set_limit(64 << 20);
+    let len = file_len(&rt);
+    append(&partitions[0], 1, "b").expect("space");
+    assert!(file_len(&rt) > len);
+}
+
+#[test]
+fn a_full_disk_delays_the_fsync_of_buffered_records_and_nothing_else() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (group_commit, partition, len) = with_buffered_record(&rt);
+    let read = stored_bytes(&partition);
+    rt.sim_disk().set_free(0);
+    rt.advance(Duration::from_secs(181));
+    group_commit.maintain();
+    rt.advance(Duration::from_secs(1));
+    partition.lock().log.publish_start();
+    rt.block_on(partition.sync_now());
+    assert_eq!(
+        (partition.status(), file_len(&rt)),
+        (crate::Status::Online, len)
+    );
+    assert_eq!(stored_bytes(&partition), read);
+    assert_eq!(partition.with_log(Log::checkpoint).synced, Offset(1));
+    rt.sim_disk().set_free(1 << 30);
+    group_commit.maintain();
+    rt.advance(Duration::from_secs(1));
+    assert!(file_len(&rt) > len && rt.sim_disk().is_clean("orders-0/0.msg"));
+}
+
+#[test]
+fn closing_on_a_full_disk_leaves_the_buffered_records_to_the_journal() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (group_commit, partition, _) = with_buffered_record(&rt);
+    rt.sim_disk().set_free(0);
+    assert!(!rt.block_on(partition.close()).clean);
+    rt.block_on(group_commit.journal().close())
+        .expect("no fault");
+    assert_eq!(highwater_log::needs_replay(rt.disk()), Ok(true));
+}
+
+#[test]
+fn the_journal_restores_an_acknowledged_record_whose_delayed_write_fails() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (_group_commit, partition, _) = with_buffered_record(&rt);
+    let read = stored_bytes(&partition);
+    rt.sim_disk().fail_appends(1);
+    rt.advance(SYNC);
+    assert!(partition.with_log(Log::awaits_replay));
+    rt.advance(Duration::from_secs(5));
+    assert_eq!(partition.status(), crate::Status::Online);
+    assert_eq!(stored_bytes(&partition), read);
 }

@@ -167,6 +167,8 @@ fn a_corrupt_value_is_never_served() {
         for value in ["a", "damaged", "c"] {
             produce(&mut client, "t", value, Codec::None).await;
         }
+        // The write buffer is flushed.
+        world.sleep(std::time::Duration::from_millis(10)).await;
         let content = world.disk().read("t-0/0.msg").expect("the segment");
         let at = content.windows(7).position(|bytes| bytes == b"damaged");
         assert!(

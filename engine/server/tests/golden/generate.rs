@@ -56,6 +56,8 @@ pub(super) fn files() -> Files {
         // The backup would wait for this transaction.
         begin_transaction(&mut producer, "open", 3).await;
         produce(&mut client, "plain", 20..21).await;
+        // The write buffer is flushed, so that a test can tear the record.
+        machine.sleep(std::time::Duration::from_millis(10)).await;
         (connected, remote)
     }));
     let (machine, mut files) = (machine.kill(), Files::new());

@@ -460,6 +460,8 @@ fn a_flipped_bit_blocks_the_link_at_its_offset() {
         site.produce(&["a"]).await;
         site.produce(&["damaged"]).await;
         site.produce(&["c"]).await;
+        // The write buffer is flushed.
+        runtime.sleep(Duration::from_millis(10)).await;
         let (disk, path) = (runtime.sim_disk(), "t-0/0.msg");
         let find = |bytes: &[u8]| bytes.windows(7).position(|it| it == b"damaged");
         let position = disk.peek(path, find).flatten().expect("it is stored");

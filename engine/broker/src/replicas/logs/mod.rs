@@ -52,7 +52,8 @@ impl LogManager {
         let (buffer_bytes, buffer_gauge) = memory.cache(MemoryKind::BufferCache);
         ctx.data_dir
             .journal()
-            .set_buffer_limit(memory.budget().size_max(MemoryKind::Journal));
+            .buffers()
+            .set_limit(memory.budget().size_max(MemoryKind::Journal));
         Arc::new(Self {
             ctx: Arc::clone(ctx),
             tails: TailMemory {
@@ -85,16 +86,16 @@ impl LogManager {
     /// Updates the gauge of the journal's buffer, whose size changes with every append.
     pub(crate) fn update_gauges(&self) {
         self.journal_gauge
-            .set(self.ctx.data_dir.journal().buffered_bytes());
+            .set(self.ctx.data_dir.journal().buffers().bytes());
     }
 
-    /// Applies `journal.bytes`, and starts the fsyncs that reclaim old entries.
+    /// Applies `journal.bytes`, and starts the writes and fsyncs that reclaim buffers and old entries.
     pub(crate) fn maintain_journal(&self) {
         self.ctx
             .data_dir
             .journal()
             .set_limit(self.ctx.settings().journal_bytes);
-        self.group_commit.reclaim();
+        self.group_commit.maintain();
     }
 
     pub(crate) fn partition_config(&self, settings: &TopicSettings) -> PartitionConfig {
