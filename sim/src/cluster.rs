@@ -41,7 +41,7 @@ use crate::plan::{Durability, MessageRule, Plan, Target};
 use crate::trace::Trace;
 
 pub use self::activity::{FaultActivity, FaultCounts, Scope};
-pub use self::batches::{Batch, Cursor, read_batches};
+pub use self::batches::{Batch, Cursor, LogFiles};
 pub use self::budget::Damage;
 pub use self::key_index::{KeyIndex, RecordSummary};
 pub use self::node::{Node, SimBroker, Status};

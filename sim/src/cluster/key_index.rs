@@ -8,7 +8,7 @@ use highwater_timeline::text::joined;
 use highwater_types::ProducerId;
 
 use super::node::Node;
-use super::{Cursor, read_batches};
+use super::{Cursor, LogFiles};
 
 /// A summary of a stored record or transaction marker that compaction does not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,9 @@ impl RecordSummary {
                 offset: frame.offset.0,
                 epoch,
                 is_tombstone: frame.value.is_none(),
-                crc: parts.into_iter().fold(outcome, crc32c::crc32c_append),
+                crc: parts
+                    .into_iter()
+                    .fold(outcome, highwater_record::crc::append),
             };
             (summary, frame)
         })
@@ -64,13 +66,10 @@ pub struct KeyIndex {
 impl KeyIndex {
     /// Reads the replica `partition` on `node`, from its log start offset to `end`.
     pub fn read(node: &Node, partition: &Partition, end: u64) -> Self {
-        let (segments, seed): (Vec<_>, _) =
-            partition.with_log(|log| (log.segments().collect(), log.crc_seed()));
-        let (disk, dir) = (node.disk(), partition.name().to_string());
         let start = partition.offsets().start.0;
         let committed = partition.offsets().high_watermark;
         let (mut keys, cursor) = (Self::default(), &mut Cursor::at(start));
-        read_batches(&disk, &dir, &segments, seed, cursor, end, |_, batch| {
+        LogFiles::of(node, partition).read_batches(cursor, end, |_, batch| {
             keys.add(batch, start);
             if batch.head.end_offset() == committed {
                 keys.last_batch = Some(batch.head.base_offset().0);

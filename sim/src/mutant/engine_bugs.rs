@@ -153,9 +153,13 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "KAFKA-7128: a replica joins the ISR before it reaches the leader epoch's start offset."),
     ("journal-drops-failed-run", scenario!("journal/segment-fsync-fails"),
         "The journal drops the entries of a segment whose fsync failed."),
+    ("journal-ignores-encoded", scenario!("journal/compressed-batches"),
+        "A replay skips the entries that hold a compressed batch."),
     ("journal-reclaims-before-fsync", scenario!("journal/segment-fsync-fails"),
         "Journal entries are dropped before their segment is fsynced (compare BookKeeper PR \
          3329)."),
+    ("journal-reclaims-unwritten", scenario!("journal/power-losses-while-it-wraps"),
+        "The fsync that ends journal entries leaves their bytes in the write buffer."),
     ("keep-alive-early", scenario!("mqtt/wills-across-failovers"),
         "A silent connection is closed after one keep alive instead of 1.5."),
     ("key-index-error-ignored", scenario!("mqtt/corrupt-key-index"),

@@ -8,7 +8,7 @@ use highwater_record::{BatchFacts, Flags, FrameView};
 use highwater_types::Offset;
 
 use super::key;
-use crate::cluster::{Cursor, RecordSummary, read_batches};
+use crate::cluster::{Cursor, LogFiles, RecordSummary};
 use crate::history::TopicPartition;
 use crate::run::Run;
 
@@ -33,27 +33,16 @@ impl Replica {
         let machine = run.cluster.node(node);
         let catalog = machine.broker()?.catalog();
         let partition = catalog.with_key(key(run, topic_partition)?)?;
-        let segments: Vec<_> = partition.with_log(|log| log.segments().collect());
         let (synced, end) = partition.with_log(|log| (log.synced(), log.end().0));
-        let (disk, dir) = (machine.disk(), partition.name().to_string());
         let (cursor, mut records) = (&mut Cursor::default(), Vec::new());
-        let seed = partition.with_log(|log| log.crc_seed());
-        read_batches(
-            &disk,
-            &dir,
-            &segments,
-            seed,
-            cursor,
-            end,
-            |batch, stored| {
-                let frames = RecordSummary::all(stored).map(|(_, frame)| frame);
-                records.extend(frames.map(|frame| Record {
-                    offset: frame.offset,
-                    epoch: batch.epoch,
-                    value: describe(&stored.head.facts, &frame),
-                }));
-            },
-        );
+        LogFiles::of(machine, partition).read_batches(cursor, end, |batch, stored| {
+            let frames = RecordSummary::all(stored).map(|(_, frame)| frame);
+            records.extend(frames.map(|frame| Record {
+                offset: frame.offset,
+                epoch: batch.epoch,
+                value: describe(&stored.head.facts, &frame),
+            }));
+        });
         Some(Self {
             offsets: partition.offsets(),
             synced,

@@ -8,7 +8,7 @@ use highwater_timeline::Subject;
 use highwater_types::TopicIdPartition;
 
 use crate::cluster::replica::Replica;
-use crate::cluster::{Batch, Cursor, RecordSummary, read_batches};
+use crate::cluster::{Batch, Cursor, LogFiles, RecordSummary};
 use crate::history::Failure;
 use crate::run::Run;
 
@@ -57,12 +57,10 @@ impl Commits {
         let known = self.known.entry(key).or_default();
         let records = self.records.entry(key).or_default();
         let mut conflict = None;
-        let segments: Vec<_> = replica.partition.with_log(|log| log.segments().collect());
-        let (disk, dir) = (replica.node.disk(), replica.partition.name().to_string());
+        let files = LogFiles::of(replica.node, replica.partition);
         let is_compacted = super::is_compacted(run, &replica.partition.name().topic);
         let mut batches = Vec::new();
-        let seed = replica.partition.with_log(|log| log.crc_seed());
-        read_batches(&disk, &dir, &segments, seed, cursor, to, |batch, stored| {
+        files.read_batches(cursor, to, |batch, stored| {
             batches.push(batch);
             if is_compacted {
                 for (record, _) in RecordSummary::all(stored) {
@@ -98,7 +96,7 @@ impl Commits {
         };
         Err(Failure::safety(
             "log matching: a committed offset has the same epoch and content on every replica",
-            format!("{dir}: broker {node} has {conflict}"),
+            format!("{}: broker {node} has {conflict}", files.dir),
         )
         .about(Subject::from(replica).offset(offset)))
     }

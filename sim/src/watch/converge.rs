@@ -10,7 +10,7 @@ use highwater_types::{BrokerId, TopicIdPartition};
 
 use super::is_compacted;
 use crate::cluster::replica::describe_partition;
-use crate::cluster::{Batch, Cursor, KeyIndex, id_of, read_batches};
+use crate::cluster::{Batch, Cursor, KeyIndex, LogFiles, id_of};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::Failure;
@@ -335,31 +335,22 @@ fn log_of(run: &Run, node: u8, key: TopicIdPartition) -> Option<Log> {
     let catalog = machine.broker()?.catalog();
     let partition = catalog.with_key(key)?;
     let offsets = partition.offsets();
-    let segments: Vec<_> = partition.with_log(|log| log.segments().collect());
+    let files = LogFiles::of(machine, partition);
     let mut cursor = Cursor::at(offsets.start.0);
     let mut batches = Vec::new();
     let mut keys = is_compacted(run, &partition.name().topic).then(KeyIndex::default);
-    let (disk, dir) = (machine.disk(), partition.name().to_string());
-    read_batches(
-        &disk,
-        &dir,
-        &segments,
-        partition.with_log(|log| log.crc_seed()),
-        &mut cursor,
-        offsets.end.0,
-        |one, stored| {
-            batches.push(one);
-            if let Some(keys) = &mut keys {
-                keys.add(stored, offsets.start.0);
-            }
-        },
-    );
-    let corrupt = run.cluster.first_corrupt_segment(node, &dir);
-    let starts = |no| segments.iter().find(|segment| segment.no == no);
+    files.read_batches(&mut cursor, offsets.end.0, |one, stored| {
+        batches.push(one);
+        if let Some(keys) = &mut keys {
+            keys.add(stored, offsets.start.0);
+        }
+    });
+    let corrupt = run.cluster.first_corrupt_segment(node, &files.dir);
+    let starts = |no| files.segments.iter().find(|segment| segment.no == no);
     Some(Log {
-        first: segments.first().map_or(0, |segment| segment.start.0),
+        first: files.segments.first().map_or(0, |segment| segment.start.0),
         corrupt_from: corrupt.and_then(starts).map(|segment| segment.start.0),
-        is_active_corrupt: corrupt == segments.last().map(|segment| segment.no),
+        is_active_corrupt: corrupt == files.segments.last().map(|segment| segment.no),
         start: offsets.start.0,
         end: cursor.offset,
         high_watermark: offsets.high_watermark.0,

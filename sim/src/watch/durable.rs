@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_log::{SegmentInfo, is_packed, unpack_intact_prefix};
+use highwater_log::{is_packed, unpack_intact_prefix};
 use highwater_record::{CrcSeed, SegmentHeader, StoredBatch};
 use highwater_runtime::{Disk, DiskBackend};
 use highwater_sim_runtime::SimDisk;
@@ -13,7 +13,7 @@ use highwater_timeline::Subject;
 use highwater_types::Position;
 
 use crate::cluster::replica::Replica;
-use crate::cluster::{Batch, Cursor, Node, read_batches};
+use crate::cluster::{Batch, Cursor, LogFiles, Node};
 use crate::exemption::Exemption;
 use crate::history::Failure;
 use crate::run::Run;
@@ -54,7 +54,8 @@ impl Claims {
             return Ok(());
         };
         let copy = node.disk().durable_copy();
-        highwater_journal::replay_in_place(&Disk::new(copy.clone())).expect("a copy has no faults");
+        highwater_journal::replay_in_place(&Disk::new(copy.clone()), highwater_log::decode_entry)
+            .expect("a copy has no faults");
         for partition in broker.catalog().partitions() {
             let replica = Replica::of(node, partition);
             if let Some(batch) = first_lost(&replica, &copy)
@@ -80,24 +81,19 @@ fn first_lost(replica: &Replica<'_>, copy: &SimDisk) -> Option<Batch> {
     if !replica.is_online {
         return None;
     }
-    let (disk, dir) = (replica.node.disk(), replica.partition.name().to_string());
-    let (segments, seed, rewritten_end) = replica.partition.with_log(|log| {
-        let segments: Vec<SegmentInfo> = log.segments().collect();
-        (segments, log.crc_seed(), log.pending_compaction().end().0)
-    });
+    let files = LogFiles::of(replica.node, replica.partition);
+    let rewritten_end = (replica.partition).with_log(|log| log.pending_compaction().end().0);
     let mut durable = None;
-    for segment in &segments {
-        let path = format!("{dir}/{}.msg", segment.no);
-        let is_equal = disk.peek(&path, |live| copy.peek(&path, |kept| live == kept));
+    for segment in &files.segments {
         // The batches that the cleaner has replaced are as good as the new ones.
         let from = (segment.start.0.max(replica.offsets.start)).max(rewritten_end);
         let to = segment.end.0.min(replica.synced);
-        if is_equal == Some(Some(true)) || from >= to {
+        if from >= to || files.is_same_on(copy, segment) {
             continue;
         }
-        let durable = durable.get_or_insert_with(|| batches_in(copy, &dir, seed));
+        let durable = durable.get_or_insert_with(|| batches_in(copy, &files.dir, files.seed));
         let (mut lost, cursor) = (None, &mut Cursor::at(from));
-        read_batches(&disk, &dir, &segments, seed, cursor, to, |batch, _| {
+        files.read_batches(cursor, to, |batch, _| {
             if batch.base >= rewritten_end && !durable.contains(&(batch.base, batch.epoch)) {
                 lost.get_or_insert(batch);
             }

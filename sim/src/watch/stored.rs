@@ -16,7 +16,7 @@ use highwater_sim_runtime::SimDisk;
 
 use super::is_compacted;
 use crate::cluster::replica::Replica;
-use crate::cluster::{Cursor, read_batches};
+use crate::cluster::{Cursor, LogFiles};
 use crate::history::Failure;
 use crate::run::Run;
 
@@ -74,8 +74,7 @@ impl LogCopy {
         let (disk, name) = (replica.node.disk(), replica.partition.name());
         let dir = name.to_string();
         let read = |file: &str| disk.peek(&format!("{dir}/{file}"), <[u8]>::to_vec);
-        let (infos, seed) =
-            (replica.partition).with_log(|log| (Vec::from_iter(log.segments()), log.crc_seed()));
+        let log = LogFiles::of(replica.node, replica.partition);
         let mut files = BTreeMap::new();
         for entry in disk.list(&dir).ok()? {
             if entry.name == "partition.meta" || entry.name.ends_with(".producers") {
@@ -83,22 +82,14 @@ impl LogCopy {
             }
         }
         let mut segments = Vec::new();
-        for info in &infos {
+        for info in &log.segments {
             let mut cursor = Cursor::at(info.start.0);
             let mut heads = Vec::new();
-            read_batches(
-                &disk,
-                &dir,
-                &infos,
-                seed,
-                &mut cursor,
-                info.end.0,
-                |_, it| heads.push(it.head.clone()),
-            );
+            log.read_batches(&mut cursor, info.end.0, |_, it| heads.push(it.head.clone()));
             if cursor.offset != info.end.0 || info.broken {
                 return None;
             }
-            let mut bytes = read(&file_of(info))?;
+            let mut bytes = log.content(info)?;
             let len = position_after(&heads);
             if !is_packed(&bytes) {
                 SegmentHeader::decode(&bytes).ok().flatten()?;
@@ -112,7 +103,8 @@ impl LogCopy {
         Some(Self {
             files,
             segments,
-            committed: replica.offsets.start.max(infos[0].start.0)..replica.offsets.high_watermark,
+            committed: replica.offsets.start.max(log.segments[0].start.0)
+                ..replica.offsets.high_watermark,
             is_compacted: is_compacted(run, &name.topic)
                 || replica.partition.with_log(Log::is_compacted),
         })

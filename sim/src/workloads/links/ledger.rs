@@ -13,7 +13,7 @@ use highwater_types::{
 };
 
 use super::pair::Pair;
-use crate::cluster::{Cursor, Node, read_batches};
+use crate::cluster::{Cursor, LogFiles, Node};
 use crate::exec;
 use crate::history::{Failure, ReadRecord};
 use crate::plan::{Action, Fault};
@@ -204,9 +204,8 @@ impl CommittedLog {
         if offsets.high_watermark.wire() <= self.end {
             return;
         }
-        let (segments, seed) =
-            replica.with_log(|log| (Vec::from_iter(log.segments()), log.crc_seed()));
-        let first = segments.first().map_or(0, |segment| segment.start.wire());
+        let files = LogFiles::of(node, replica);
+        let first = (files.segments.first()).map_or(0, |segment| segment.start.wire());
         if first > self.end && replica.is_leader() {
             // The markers of the open transactions may be among the deleted records.
             for offset in std::mem::take(&mut self.open).into_values().flatten() {
@@ -221,16 +220,8 @@ impl CommittedLog {
             .unwrap_or_default()
             .1;
         cursor.offset = self.end as u64;
-        let (dir, to) = (replica.name().to_string(), offsets.high_watermark.0);
-        read_batches(
-            &node.disk(),
-            &dir,
-            &segments,
-            seed,
-            &mut cursor,
-            to,
-            |_, batch| self.add(batch),
-        );
+        let to = offsets.high_watermark.0;
+        files.read_batches(&mut cursor, to, |_, batch| self.add(batch));
         self.cursors.insert(node.number(), (incarnation, cursor));
     }
 

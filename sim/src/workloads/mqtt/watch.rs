@@ -11,7 +11,7 @@ use highwater_record::StoredBatch;
 use highwater_types::Offset;
 
 use super::history::{LostRange, MqttHistory};
-use crate::cluster::{Cursor, Node, read_batches};
+use crate::cluster::{Cursor, LogFiles, Node};
 use crate::exec;
 use crate::exemption::Exemption;
 use crate::history::{MAPPED_TOPIC, MQTT_TOPIC, TopicPartition, topic_name};
@@ -118,9 +118,7 @@ fn read(
     history: &mut MqttHistory,
 ) {
     cursor.offset = history.logs[&topic_partition].end as u64;
-    let (segments, seed): (Vec<_>, _) =
-        partition.with_log(|log| (log.segments().collect(), log.crc_seed()));
-    let (disk, dir) = (node.disk(), topic_partition.to_string());
+    let files = LogFiles::of(node, partition);
     let to = partition.offsets().high_watermark.0;
     let (mut found, mut timestamps) = (Vec::new(), Vec::new());
     let mut take = |stored: &StoredBatch<'_>| {
@@ -144,7 +142,7 @@ fn read(
             }
         }
     }
-    read_batches(&disk, &dir, &segments, seed, cursor, to, |_, it| take(it));
+    files.read_batches(cursor, to, |_, it| take(it));
     let log = history
         .logs
         .get_mut(&topic_partition)

@@ -8,7 +8,7 @@ use highwater_timeline::Actor;
 use highwater_timeline::text::joined;
 use serde::Deserialize;
 
-use crate::cluster::{Cursor, read_batches};
+use crate::cluster::{Cursor, LogFiles};
 use crate::history::Failure;
 use crate::run::Run;
 use crate::workloads::mqtt::history::{Connection, MqttHistory};
@@ -61,28 +61,15 @@ pub fn observe(run: &Run) {
         let catalog = broker.catalog();
         let topic = catalog.named(PRESENCE_TOPIC).into_iter();
         for partition in topic.flat_map(|topic| topic.online_partitions()) {
-            let (segments, seed): (Vec<_>, _) =
-                partition.with_log(|log| (log.segments().collect(), log.crc_seed()));
-            let (disk, dir) = (node.disk(), partition.name().to_string());
             let (mut cursor, to) = (Cursor::default(), partition.offsets().high_watermark.0);
             cursor.offset = log.end;
-            read_batches(
-                &disk,
-                &dir,
-                &segments,
-                seed,
-                &mut cursor,
-                to,
-                |_, stored| {
-                    let frames = stored.frames().map_while(Result::ok);
-                    let values =
-                        frames.filter_map(|it| it.value.filter(|_| it.offset.0 >= log.end));
-                    let parse = |value| {
-                        serde_json::from_slice::<PresenceRecord>(value).expect("it is JSON")
-                    };
-                    log.records.extend(values.map(parse));
-                },
-            );
+            LogFiles::of(node, partition).read_batches(&mut cursor, to, |_, stored| {
+                let frames = stored.frames().map_while(Result::ok);
+                let values = frames.filter_map(|it| it.value.filter(|_| it.offset.0 >= log.end));
+                let parse =
+                    |value| serde_json::from_slice::<PresenceRecord>(value).expect("it is JSON");
+                log.records.extend(values.map(parse));
+            });
             log.end = cursor.offset;
         }
     }
