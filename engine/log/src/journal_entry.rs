@@ -51,7 +51,7 @@ pub(crate) fn encode_entry(frames: &[u8], original: &[u8], seed: CrcSeed) -> Opt
     if strict_checks::are_enabled() {
         let restored = decode_entry(&entry);
         assert!(
-            restored.is_some_and(|it| it == frames),
+            restored.is_some_and(|bytes| bytes == frames),
             "the original of {facts:?} has other records"
         );
     }

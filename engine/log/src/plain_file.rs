@@ -124,7 +124,7 @@ impl PlainFile {
     pub(crate) fn release(&self) {
         let buffer = self.buffer.lock().take();
         assert!(
-            buffer.is_none_or(|it| it.is_written()),
+            buffer.is_none_or(|buffer| buffer.is_written()),
             "the buffer was not flushed"
         );
     }

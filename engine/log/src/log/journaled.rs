@@ -79,12 +79,14 @@ impl Journaled {
     /// Whether a commit can take all bytes of the active `segment` from `position` on.
     pub(super) fn has_buffered(&self, segment: &Segment, position: u64) -> bool {
         self.is_enabled
-            && (self.uncommitted.as_ref()).is_some_and(|it| it.covers(segment, position))
+            && (self.uncommitted.as_ref()).is_some_and(|appends| appends.covers(segment, position))
     }
 
     /// Whether the next commit needs the write buffer.
     pub(super) fn needs_buffer(&self) -> bool {
-        self.uncommitted.as_ref().is_some_and(|it| it.len() > 0)
+        self.uncommitted
+            .as_ref()
+            .is_some_and(|appends| appends.len() > 0)
     }
 
     pub(super) fn is_dirty(&self) -> bool {

@@ -80,7 +80,9 @@ impl Uncommitted {
         let room = self.room_at_end_of(segment);
         let is_large = new.largest_len > BATCH_BYTES_MAX.get();
         let encoded = (new.original)
-            .filter(|it| is_large && room != BufferRoom::None && it.len() <= BATCH_BYTES_MAX.get())
+            .filter(|wire| {
+                is_large && room != BufferRoom::None && wire.len() <= BATCH_BYTES_MAX.get()
+            })
             .filter(|_| self.journal.allows_encoded())
             .and_then(|original| encode_entry(new.frames, original, segment.dir.crc_seed));
         let entries_len = self.charge.get() + encoded.as_ref().map_or(new.frames.len(), Vec::len);
