@@ -102,7 +102,7 @@ impl PlainFile {
         Ok(position)
     }
 
-    /// Passes the last `len` bytes to `commit`, which no longer needs them afterwards.
+    /// Passes the last `len` bytes to `commit`, and frees the buffer if the file has all of it.
     pub(crate) fn take_uncommitted<T>(&self, len: usize, commit: impl FnOnce(&[u8]) -> T) -> T {
         let slot = &mut *self.buffer.lock();
         let buffer = slot.as_ref().expect("uncommitted bytes are buffered");
