@@ -363,3 +363,24 @@ fn topics_show_their_sizes_and_groups_their_lag() {
     assert_eq!([&groups[0]["lag"], &groups[1]["lag"]], [103, 0]);
     assert_eq!(row(&ok(&b, "group list"), "both").last(), Some(&"103"));
 }
+
+#[test]
+fn many_topics_are_created_and_deleted_together_and_a_repeated_name_counts_once() {
+    let (_dir, _broker, b) = started();
+    let names: Vec<_> = (0..20).map(|number| format!("many-{number}")).collect();
+    let command = |words: &[&str]| {
+        let names = names.iter().chain(&names[..1]).map(String::as_str);
+        let output = run(&[words, &Vec::from_iter(names), &["-b", &b]].concat());
+        let said = String::from_utf8(output.stdout).expect("text");
+        (output.status.code(), said)
+    };
+    let lines = |line: &dyn Fn(&String) -> String| names.iter().map(line).collect::<String>();
+    assert_eq!(
+        command(&["topic", "create", "--compact", "in/valid"]),
+        (Some(1), lines(&|name| format!("created topic {name:?}\n")))
+    );
+    let deleted =
+        lines(&|name| format!("deleted topic {name:?} with 1 partition and up to 0 records\n"));
+    assert_eq!(command(&["topic", "delete", "--yes"]), (Some(0), deleted));
+    assert!(!stdout_of(&["topic", "list", "-b", &b]).contains("many"));
+}

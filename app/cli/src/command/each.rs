@@ -12,9 +12,9 @@ use crate::command::terminal;
 ///
 /// # Errors
 /// One failure with all messages and the exit code of the first.
-pub fn each(
-    names: &[String],
-    mut verb: impl FnMut(&String) -> Result<(), Failure>,
+pub fn each<T>(
+    names: impl IntoIterator<Item = T>,
+    mut verb: impl FnMut(T) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut first: Option<Failure> = None;
     for name in names {

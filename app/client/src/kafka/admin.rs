@@ -1,10 +1,10 @@
-//! Admin requests: create, alter and delete topics, and describe and alter settings.
+//! Admin requests: describe and alter settings, add partitions and delete records.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use highwater_metadata::settings::privileged_key;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -13,17 +13,14 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
-    DescribeConfigsRequest, IncrementalAlterConfigsRequest, TopicName,
+    CreatePartitionsRequest, DeleteRecordsRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use serde::Serialize;
 
 use super::{Client, ClientError, Cluster, ClusterLookup, Right, TIMEOUT, Topic};
 
-const CREATE_TOPICS_MAX: i16 = 7;
-/// Later versions identify topics by a structure that also allows topic ids.
-const DELETE_TOPICS_MAX: i16 = 5;
 pub(super) const DESCRIBE_CONFIGS_MAX: i16 = 4;
 
 /// Kafka's BROKER_NOT_AVAILABLE error code.
@@ -87,19 +84,6 @@ const OP_DELETE: i8 = 1;
 const OP_APPEND: i8 = 2;
 const OP_SUBTRACT: i8 = 3;
 
-/// A topic to create.
-#[derive(Clone, Debug)]
-pub struct NewTopic {
-    /// The topic name.
-    pub name: String,
-    /// The partition count; `None` for the broker's default.
-    pub partitions: Option<i32>,
-    /// The replication factor; `None` for the broker's default.
-    pub replicas: Option<i16>,
-    /// Topic-level settings.
-    pub configs: Vec<(String, String)>,
-}
-
 /// One setting of a topic, group or broker.
 #[derive(Clone, Debug, Serialize)]
 pub struct Config {
@@ -117,68 +101,15 @@ pub struct Config {
     pub levels: Vec<(i8, String)>,
 }
 
-fn text(text: &str) -> StrBytes {
+pub(super) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn own(text: Option<StrBytes>) -> Option<String> {
+pub(super) fn own(text: Option<StrBytes>) -> Option<String> {
     text.map(|text| text.to_string())
 }
 
 impl Client {
-    /// Creates `topic`, or only validates the request if `check_only` is set.
-    ///
-    /// # Errors
-    /// [`ClientError::Rejected`] with the broker's reason. Others: see [`ClientError`].
-    pub fn create_topic(&mut self, topic: &NewTopic, check_only: bool) -> Result<(), ClientError> {
-        let config = |(name, value): &(String, String)| {
-            CreatableTopicConfig::default()
-                .with_name(text(name))
-                .with_value(Some(text(value)))
-        };
-        let wanted = CreatableTopic::default()
-            .with_name(TopicName(text(&topic.name)))
-            .with_num_partitions(topic.partitions.unwrap_or(-1))
-            .with_replication_factor(topic.replicas.unwrap_or(-1))
-            .with_configs(topic.configs.iter().map(config).collect());
-        let request = CreateTopicsRequest::default()
-            .with_topics(vec![wanted])
-            .with_timeout_ms(timeout_ms())
-            .with_validate_only(check_only);
-        let response = self.call(&request, CREATE_TOPICS_MAX)?;
-        for result in response.topics {
-            let what = format!("create topic {:?}", topic.name);
-            self.check(
-                Right::Topic("create", &topic.name),
-                what,
-                result.error_code,
-                own(result.error_message),
-            )?;
-        }
-        Ok(())
-    }
-
-    /// Deletes the topic `name` and all its records.
-    ///
-    /// # Errors
-    /// [`ClientError::Rejected`] with the broker's reason. Others: see [`ClientError`].
-    pub fn delete_topic(&mut self, name: &str) -> Result<(), ClientError> {
-        let request = DeleteTopicsRequest::default()
-            .with_topic_names(vec![TopicName(text(name))])
-            .with_timeout_ms(timeout_ms());
-        let response = self.call(&request, DELETE_TOPICS_MAX)?;
-        for result in response.responses {
-            let what = format!("delete topic {name:?}");
-            self.check(
-                Right::Topic("delete", name),
-                what,
-                result.error_code,
-                own(result.error_message),
-            )?;
-        }
-        Ok(())
-    }
-
     /// Returns the settings of `owner`, sorted by key.
     ///
     /// # Errors
@@ -236,6 +167,32 @@ impl Client {
         }
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(configs)
+    }
+
+    /// Returns the setting `key` of those of `topics` that the user may describe.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn setting_of_topics(
+        &mut self,
+        topics: &[&str],
+        key: &str,
+    ) -> Result<BTreeMap<String, String>, ClientError> {
+        let resource = |name: &&str| {
+            let (kind, name) = ConfigResource::Topic(name).resource();
+            DescribeConfigsResource::default()
+                .with_resource_type(kind)
+                .with_resource_name(text(&name))
+                .with_configuration_keys(Some(vec![text(key)]))
+        };
+        let request =
+            DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
+        let results = self.call(&request, DESCRIBE_CONFIGS_MAX)?.results;
+        let values = results.into_iter().filter_map(|result| {
+            let config = result.configs.into_iter().find(|one| &*one.name == key)?;
+            Some((result.resource_name.to_string(), own(config.value)?))
+        });
+        Ok(values.collect())
     }
 
     /// Returns the settings of each live broker that responds.
@@ -478,7 +435,7 @@ fn source_name(source: i8) -> &'static str {
     }
 }
 
-fn timeout_ms() -> i32 {
+pub(super) fn timeout_ms() -> i32 {
     // Shorter than the client's timeout, so that the broker's error arrives first.
     i32::try_from((TIMEOUT * 5 / 6).as_millis()).expect("half a minute")
 }

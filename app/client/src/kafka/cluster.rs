@@ -43,16 +43,39 @@ impl Client {
         response: &MetadataResponse,
         name: &str,
     ) -> Result<(Cluster, Topic), ClientError> {
-        let cluster = read(response, name)
-            .map_err(|error| self.needs(Right::Topic("describe", name), error))?;
+        let cluster = Cluster::read(response);
+        let topic = self.find_topic(&cluster, name, "describe")?.clone();
         self.discovered = cluster.brokers.values().cloned().collect();
-        let topic = cluster.topics.get(name).cloned();
-        let topic = topic.ok_or_else(|| ClientError::Rejected {
-            what: format!("find topic {name:?}"),
-            code: 3,
-            message: None,
-        })?;
         Ok((cluster, topic))
+    }
+
+    /// Fetches the metadata of the topics `names`, for [`Client::find_topic`].
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn topics(&mut self, names: &[String]) -> Result<Cluster, ClientError> {
+        let response = self.call(&metadata_request(Some(names), false), METADATA_MAX)?;
+        Ok(Cluster::read(&response))
+    }
+
+    /// Returns the topic `name` of `cluster`, for a command that goes on to perform `operation`.
+    ///
+    /// # Errors
+    /// [`ClientError::Rejected`] if the topic does not exist, or its metadata is an error.
+    pub fn find_topic<'a>(
+        &self,
+        cluster: &'a Cluster,
+        name: &str,
+        operation: &'static str,
+    ) -> Result<&'a Topic, ClientError> {
+        let topic = cluster.topics.get(name);
+        let hint = name.contains('/').then(|| MQTT_NAME_HINT.to_owned());
+        let (what, code) = (
+            format!("find topic {name:?}"),
+            topic.map_or(3, |found| found.error),
+        );
+        self.check(Right::Topic(operation, name), what, code, hint)?;
+        Ok(topic.expect("a missing topic has an error code"))
     }
 
     /// Like [`Client::topic`], for a command that goes on to perform `operation`. A denial names
@@ -196,13 +219,4 @@ pub(super) fn partitions_text(topic: &Topic) -> String {
         1 => "the topic has 1 partition, 0".to_owned(),
         count => format!("the topic has {count} partitions, 0 to {}", count - 1),
     }
-}
-
-/// Fails if the response has an error for the topic `name`.
-fn read(response: &MetadataResponse, name: &str) -> Result<Cluster, ClientError> {
-    let cluster = Cluster::read(response);
-    let code = cluster.topics.get(name).map_or(0, |topic| topic.error);
-    let hint = name.contains('/').then(|| MQTT_NAME_HINT.to_owned());
-    ClientError::check(format!("find topic {name:?}"), code, hint)?;
-    Ok(cluster)
 }

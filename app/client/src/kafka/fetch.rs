@@ -130,6 +130,27 @@ impl Client {
         Ok(known)
     }
 
+    /// Resolves `spec` in those of `partitions` whose leader returns an offset, with one request for each
+    /// leader.
+    pub fn offsets_of_topics(
+        &mut self,
+        cluster: &Cluster,
+        partitions: &BTreeSet<(&str, i32)>,
+        spec: OffsetSpec,
+    ) -> BTreeMap<(String, i32), i64> {
+        let mut offsets = BTreeMap::new();
+        for (addr, led) in cluster.by_leader(partitions) {
+            let response = self.call_at(addr, &list_offsets_request(led, spec), LIST_OFFSETS_MAX);
+            for topic in response.unwrap_or_default().topics {
+                for found in topic.partitions.iter().filter(|one| one.error_code == 0) {
+                    let key = (topic.name.to_string(), found.partition_index);
+                    offsets.insert(key, found.offset);
+                }
+            }
+        }
+        offsets
+    }
+
     /// Like [`Client::offsets`], without retries.
     ///
     /// # Errors
@@ -141,28 +162,9 @@ impl Client {
         partitions: &[i32],
         spec: OffsetSpec,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        let (timestamp, isolation) = match spec {
-            OffsetSpec::Start => (-2, Isolation::ReadUncommitted),
-            OffsetSpec::LocalStart => (-4, Isolation::ReadUncommitted),
-            OffsetSpec::End => (-1, Isolation::ReadUncommitted),
-            OffsetSpec::LastStable => (-1, Isolation::ReadCommitted),
-            OffsetSpec::AtTime(ms) => (ms, Isolation::ReadUncommitted),
-        };
         let mut offsets = BTreeMap::new();
         for (leader, partitions) in by_leader(cluster, topic, partitions)? {
-            let wanted = |index: &i32| {
-                ListOffsetsPartition::default()
-                    .with_partition_index(*index)
-                    .with_timestamp(timestamp)
-            };
-            let name = TopicName(StrBytes::from_string(topic.name.clone()));
-            let requested = ListOffsetsTopic::default()
-                .with_name(name)
-                .with_partitions(partitions.iter().map(wanted).collect());
-            let request = ListOffsetsRequest::default()
-                .with_replica_id(BrokerId(-1))
-                .with_isolation_level(isolation as i8)
-                .with_topics(vec![requested]);
+            let request = list_offsets_request([(topic.name.as_str(), partitions.clone())], spec);
             let response = self.call_at(&leader, &request, LIST_OFFSETS_MAX);
             let response =
                 response.map_err(|error| cluster.at_leader(topic, partitions[0], error))?;
@@ -267,6 +269,33 @@ impl Client {
         }
         Ok(fetched)
     }
+}
+
+fn list_offsets_request<'a>(
+    topics: impl IntoIterator<Item = (&'a str, Vec<i32>)>,
+    spec: OffsetSpec,
+) -> ListOffsetsRequest {
+    let (timestamp, isolation) = match spec {
+        OffsetSpec::Start => (-2, Isolation::ReadUncommitted),
+        OffsetSpec::LocalStart => (-4, Isolation::ReadUncommitted),
+        OffsetSpec::End => (-1, Isolation::ReadUncommitted),
+        OffsetSpec::LastStable => (-1, Isolation::ReadCommitted),
+        OffsetSpec::AtTime(ms) => (ms, Isolation::ReadUncommitted),
+    };
+    let partition = |index| {
+        ListOffsetsPartition::default()
+            .with_partition_index(index)
+            .with_timestamp(timestamp)
+    };
+    let topic = |(name, indexes): (&str, Vec<i32>)| {
+        ListOffsetsTopic::default()
+            .with_name(TopicName(StrBytes::from_string(name.to_owned())))
+            .with_partitions(indexes.into_iter().map(partition).collect())
+    };
+    ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_isolation_level(isolation as i8)
+        .with_topics(topics.into_iter().map(topic).collect())
 }
 
 /// A Fetch request without a session. `positions` are partitions with their fetch offsets.

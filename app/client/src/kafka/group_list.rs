@@ -1,24 +1,17 @@
 //! The list of all groups with their lag, in at most four requests per broker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use kafka_protocol::messages::{
-    BrokerId, GroupId, ListGroupsRequest, ListOffsetsRequest, OffsetFetchRequest, TopicName,
-};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{GroupId, ListGroupsRequest, OffsetFetchRequest};
 use serde::Serialize;
 
 use super::coordinator::Coordinator;
-use super::fetch::LIST_OFFSETS_MAX;
-use super::{Client, ClientError, Cluster, ClusterLookup, GroupType};
+use super::{Client, ClientError, GroupType, OffsetSpec};
 
 const LIST_GROUPS_MAX: i16 = 5;
 /// The first version that batches groups (KIP-709).
 const OFFSET_FETCH_BATCHED: i16 = 8;
-/// The timestamp that asks ListOffsets for the end offset.
-const LATEST: i64 = -1;
 
 /// An offset for each topic and partition.
 type Offsets = BTreeMap<(String, i32), i64>;
@@ -84,7 +77,7 @@ impl Client {
         let partitions = committed.flat_map(Offsets::keys);
         let partitions = partitions.map(|(topic, index)| (topic.as_str(), *index));
         // The ends are read after the committed offsets, so that no lag is negative.
-        let ends = self.end_offsets(&cluster, &partitions.collect());
+        let ends = self.offsets_of_topics(&cluster, &partitions.collect(), OffsetSpec::End);
         for group in groups.iter_mut().filter(|it| commits(it)) {
             group.lag = group.committed.as_ref().and_then(|it| lag(it, &ends));
         }
@@ -162,34 +155,6 @@ impl Client {
             }
         }
         all
-    }
-
-    /// The end offsets of those of `partitions` whose leader returns them.
-    fn end_offsets(&mut self, cluster: &Cluster, partitions: &BTreeSet<(&str, i32)>) -> Offsets {
-        let partition = |index| {
-            ListOffsetsPartition::default()
-                .with_partition_index(index)
-                .with_timestamp(LATEST)
-        };
-        let topic = |(name, indexes): (&str, Vec<i32>)| {
-            ListOffsetsTopic::default()
-                .with_name(TopicName(StrBytes::from_string(name.to_owned())))
-                .with_partitions(indexes.into_iter().map(partition).collect())
-        };
-        let mut ends = Offsets::new();
-        for (addr, led) in cluster.by_leader(partitions) {
-            let request = ListOffsetsRequest::default()
-                .with_replica_id(BrokerId(-1))
-                .with_topics(led.into_iter().map(topic).collect());
-            let response = self.call_at(addr, &request, LIST_OFFSETS_MAX);
-            for topic in response.unwrap_or_default().topics {
-                for found in topic.partitions.iter().filter(|it| it.error_code == 0) {
-                    let key = (topic.name.to_string(), found.partition_index);
-                    ends.insert(key, found.offset);
-                }
-            }
-        }
-        ends
     }
 }
 

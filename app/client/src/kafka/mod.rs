@@ -32,6 +32,7 @@ mod share_fetcher;
 mod share_groups;
 mod share_member;
 mod sizes;
+mod topics;
 mod transactions;
 mod upgrade;
 mod users;
@@ -46,7 +47,7 @@ use highwater_protocol_kafka::message::protocol::Request;
 
 use crate::login::{Login, LoginError};
 
-pub use admin::{Config, ConfigResource, NewTopic};
+pub use admin::{Config, ConfigResource};
 pub use brokers::{Brokers, Quorum, QuorumMember};
 pub use cluster::{ClusterLookup, TopicLookup};
 pub use connection::{Connection, ProducePipeline, encode_request};
@@ -66,6 +67,7 @@ pub use rights::Right;
 pub use share_fetcher::{Acquired, ShareFetcher};
 pub use share_groups::ShareOffsets;
 pub use share_member::ShareMember;
+pub use topics::{NewTopic, TopicResults};
 pub use transactions::{Transaction, TransactionFilter};
 
 /// The response timeout. Requests that have a timeout field derive it from this value.
