@@ -228,3 +228,49 @@ fn batches_are_split_to_fit_max_message_bytes() {
     assert_eq!(code, Some(0), "{message}");
     assert_eq!(consumed(&broker, "t"), input);
 }
+
+#[test]
+fn a_record_that_is_too_large_stops_only_its_partition_and_the_summary_says_where_to_resume() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let broker = Broker::start(dir.path(), &[]);
+    let limit = "-cmax.message.bytes=1000";
+    stdout_of(&["topic", "create", "t", "-p", "3", limit, "-b", &broker.addr]);
+    let line = |number: usize| {
+        let value = format!(
+            "{number}-{}",
+            "v".repeat(if number == 31 { 2_000 } else { 100 })
+        );
+        format!("{{\"partition\":{},\"value\":\"{value}\"}}\n", number % 3)
+    };
+    let input: String = (1..=90).map(line).collect();
+    let args = [
+        "produce",
+        "t",
+        "-ijsonl",
+        "--same-partition",
+        "-ojson",
+        "-b",
+        &broker.addr,
+    ];
+    let (code, summary, message) = parts(run_with_input(&args, &input));
+    assert_eq!(code, Some(1), "{message}");
+    assert!(
+        message.contains("write to t-1: MESSAGE_TOO_LARGE"),
+        "{message}"
+    );
+
+    let summary: Value = serde_json::from_str(&summary).expect("it is JSON");
+    let number = |value: &str| value.split('-').next()?.parse::<u64>().ok();
+    let mut stored: Vec<_> = consumed(&broker, "t").lines().filter_map(number).collect();
+    stored.sort_unstable();
+    let next_line = (1..)
+        .find(|number| !stored.contains(number))
+        .expect("one is missing");
+    let behind = stored.iter().filter(|number| **number > next_line).count();
+    assert_eq!(summary["records"], stored.len());
+    assert_eq!(summary["next_line"], next_line);
+    assert_eq!(summary["acknowledged_behind"], behind);
+    assert_eq!(summary["unknown"], 0);
+    assert!(stored.is_sorted_by(|one, next| one < next), "{stored:?}");
+    assert!(stored.iter().all(|number| number % 3 != 1 || *number < 31));
+}

@@ -229,7 +229,9 @@ impl Demo<'_> {
             value: Some(Bytes::from_static(b"thermostat")),
         });
         let mut producer = Producer::new(client, &self.name, Acks::All, Codec::None, TIMEOUT)?;
-        let written = producer.write(partition, vec![record.clone()])?;
+        let mut results = producer.write([(partition, vec![record.clone()])].into());
+        let result = results.remove(&partition).expect("a batch has a result");
+        let written = result.map_err(|failed| failed.error)?;
         record.offset = written.base_offset.expect("acks=all returns the offset");
         let message = heater.receive(key)?;
         heater.close();

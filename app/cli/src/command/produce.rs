@@ -196,6 +196,35 @@ struct Batch {
     records: Vec<WireRecord>,
     /// The input line number of each record.
     lines: Vec<u64>,
+    /// How many of the first records are acknowledged.
+    written_count: usize,
+    /// The most records that are sent together, once the broker has found more too large.
+    part_count_max: Option<usize>,
+    /// Whether the next records may have been written, although they have failed.
+    is_outcome_unknown: bool,
+}
+
+impl Batch {
+    fn next_part(&self) -> &[WireRecord] {
+        let rest = &self.records[self.written_count..];
+        &rest[..rest.len().min(self.part_count_max.unwrap_or(usize::MAX))]
+    }
+}
+
+impl Round {
+    /// Where the input continues after a batch has failed.
+    fn resume(&self) -> Resume {
+        let batches = self.batches.values();
+        let firsts = (batches.clone()).filter_map(|batch| batch.lines.get(batch.written_count));
+        let line = *firsts.min().expect("a failed batch has a record");
+        let written = (batches.clone()).flat_map(|batch| &batch.lines[..batch.written_count]);
+        let unknown = batches.filter(|batch| batch.is_outcome_unknown);
+        Resume {
+            line,
+            ahead: written.filter(|other| **other > line).count() as u64,
+            unknown: unknown.map(|batch| batch.next_part().len() as u64).sum(),
+        }
+    }
 }
 
 /// A run that failed before the end of the input.
@@ -294,70 +323,68 @@ impl Session<'_> {
             .expect("the producer was created above"))
     }
 
-    /// Writes `records` to `partition`, splitting the batch in half on MESSAGE_TOO_LARGE. The inner
-    /// error carries the number of records written before the failure.
+    /// Writes the batches of all partitions at the same time, and splits those that get
+    /// MESSAGE_TOO_LARGE in half. Returns the first other error.
     fn write(
         &mut self,
-        partition: i32,
-        records: &[WireRecord],
-    ) -> Result<Result<(), (usize, ClientError)>, Stopped> {
-        let mut parts = vec![records];
-        let mut written = 0;
-        while let Some(part) = parts.pop() {
-            match self.producer()?.write(partition, part.to_vec()) {
-                Ok(at) => {
-                    self.tallies.add(partition, part.len(), at.base_offset);
-                    written += part.len();
+        batches: &mut BTreeMap<i32, Batch>,
+    ) -> Result<Option<ClientError>, Stopped> {
+        let mut failure = None;
+        while failure.is_none() {
+            let parts = batches
+                .iter()
+                .filter(|(_, batch)| !batch.next_part().is_empty());
+            let parts: BTreeMap<_, _> = parts
+                .map(|(partition, batch)| (*partition, batch.next_part().to_vec()))
+                .collect();
+            if parts.is_empty() {
+                break;
+            }
+            for (partition, result) in self.producer()?.write(parts) {
+                let batch = batches.get_mut(&partition).expect("it was sent");
+                let count = batch.next_part().len();
+                match result {
+                    Ok(at) => {
+                        self.tallies.add(partition, count, at.base_offset);
+                        batch.written_count += count;
+                    }
+                    Err(failed) if failed.error.is_too_large() && count > 1 => {
+                        batch.part_count_max = Some(count / 2);
+                    }
+                    Err(failed) => {
+                        batch.is_outcome_unknown = failed.is_outcome_unknown;
+                        failure.get_or_insert(failed.error);
+                    }
                 }
-                Err(error) if error.is_too_large() && part.len() > 1 => {
-                    let (first, second) = part.split_at(part.len() / 2);
-                    parts.extend([second, first]);
-                }
-                Err(error) => return Ok(Err((written, error))),
             }
         }
-        if self.checks_records {
-            // Apache Kafka does not have this request.
-            let check = self
-                .producer()?
-                .check(partition, records)
-                .unwrap_or_default();
-            self.checks_records = check.is_mqtt_topic && check.problem.is_none();
-            if let Some(warning) = check.warning() {
-                output::note(&format!("warning: {warning}"));
-            }
+        Ok(failure)
+    }
+
+    /// Warns once about records that MQTT subscribers do not get.
+    fn check(&mut self, batches: &BTreeMap<i32, Batch>) -> Result<(), Stopped> {
+        let Some(&partition) = batches.keys().next().filter(|_| self.checks_records) else {
+            return Ok(());
+        };
+        let records = batches.values().flat_map(|batch| &batch.records);
+        // Apache Kafka does not have this request.
+        let check = (self.producer()?.check(partition, records)).unwrap_or_default();
+        self.checks_records = check.is_mqtt_topic && check.problem.is_none();
+        if let Some(warning) = check.warning() {
+            output::note(&format!("warning: {warning}"));
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// Sends the records of `round`, then fails if an invalid line follows them.
-    fn send(&mut self, round: Round) -> Result<(), Stopped> {
-        let mut acknowledged: Vec<u64> = Vec::new();
-        let mut batches = round.batches.into_iter();
-        while let Some((partition, batch)) = batches.next() {
-            match self.write(partition, &batch.records)? {
-                Ok(()) => acknowledged.extend(batch.lines),
-                Err((written, error)) => {
-                    let count = batch.records.len() - written;
-                    acknowledged.extend(&batch.lines[..written]);
-                    let rest = batches.flat_map(|(_, batch)| batch.lines);
-                    let first = batch.lines.get(written).copied();
-                    let line = first.into_iter().chain(rest).min();
-                    let line = line.expect("a batch has a record");
-                    let ahead = acknowledged.iter().filter(|other| **other > line).count();
-                    let producer = self.producer.as_ref();
-                    let is_unknown = producer.is_some_and(Producer::is_outcome_unknown);
-                    return Err(Stopped {
-                        failure: error.into(),
-                        resume: Resume {
-                            line,
-                            ahead: ahead as u64,
-                            unknown: if is_unknown { count as u64 } else { 0 },
-                        },
-                    });
-                }
-            }
+    fn send(&mut self, mut round: Round) -> Result<(), Stopped> {
+        if let Some(error) = self.write(&mut round.batches)? {
+            return Err(Stopped {
+                failure: error.into(),
+                resume: round.resume(),
+            });
         }
+        self.check(&round.batches)?;
         match round.bad {
             None => Ok(()),
             Some(failure) => Err(Stopped {

@@ -6,7 +6,7 @@ use super::rights::is_denial;
 use crate::login::LoginError;
 
 /// A failed request.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection could not be established.
     #[error("cannot connect to {addr}: {why}. {}", connect_advice(.why))]

@@ -59,7 +59,7 @@ pub use highwater_kafka_client::{Cluster, Partition, Topic};
 pub use highwater_protocol_kafka::batch::Fetched;
 pub use member::Member;
 pub use probe::Overview;
-pub use producer::{Acks, Producer, produce_request};
+pub use producer::{Acks, Producer, Unacknowledged, produce_request};
 pub use producer_state::OpenTransaction;
 pub use quotas::QuotaValues;
 pub use replicas::{Election, Outcome, Reassignment};

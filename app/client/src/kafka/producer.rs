@@ -5,12 +5,15 @@ use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use highwater_protocol_admin::{CheckRecords, RecordCheck};
 use highwater_protocol_kafka::batch::{self, Codec, WireBatch, WireRecord};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
+use super::admin::own;
 use super::{
     Client, ClientError, Cluster, ClusterLookup, NewTopic, Right, TIMEOUT, Topic, TopicLookup,
 };
@@ -52,13 +55,31 @@ pub enum Acks {
 /// The location of a produced batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The partition.
-    pub partition: i32,
     /// The first record's offset; `None` with acks=0.
     pub base_offset: Option<i64>,
 }
 
-/// Sends batches to one topic, one at a time.
+/// A batch that was not acknowledged.
+#[derive(Debug)]
+pub struct Unacknowledged {
+    /// The reason.
+    pub error: ClientError,
+    /// Whether the batch may have been appended anyway.
+    pub is_outcome_unknown: bool,
+}
+
+/// The responses of one leader, by partition.
+type Responses = BTreeMap<i32, PartitionProduceResponse>;
+
+/// A batch until its last attempt.
+struct Pending {
+    wire: Bytes,
+    base_sequence: i32,
+    /// The error of an earlier attempt that may have appended the batch.
+    unconfirmed: Option<ClientError>,
+}
+
+/// Sends batches to one topic. A partition has one in flight at a time.
 pub struct Producer {
     client: Client,
     cluster: Cluster,
@@ -71,8 +92,6 @@ pub struct Producer {
     sequences: BTreeMap<i32, i32>,
     /// How long a batch is retried. Kafka: `delivery.timeout.ms`.
     retry_limit: Duration,
-    /// An unacknowledged attempt may have appended the last batch.
-    outcome_unknown: bool,
     /// Whether the user has been warned about retries.
     warned: bool,
 }
@@ -146,15 +165,8 @@ impl Producer {
             identity,
             sequences: BTreeMap::new(),
             retry_limit,
-            outcome_unknown: false,
             warned: false,
         })
-    }
-
-    /// Whether the batch of the last failed [`Producer::write`] may have been appended anyway.
-    #[must_use]
-    pub fn is_outcome_unknown(&self) -> bool {
-        self.outcome_unknown
     }
 
     /// How many partitions the topic has.
@@ -167,14 +179,12 @@ impl Producer {
     ///
     /// # Errors
     /// See [`ClientError`]. There is no retry, because Apache Kafka closes the connection.
-    pub fn check(
+    pub fn check<'a>(
         &mut self,
         partition: i32,
-        records: &[WireRecord],
+        records: impl Iterator<Item = &'a WireRecord>,
     ) -> Result<RecordCheck, ClientError> {
-        let all = records
-            .iter()
-            .map(|it| (it.key.clone(), it.value.is_some()));
+        let all = records.map(|it| (it.key.clone(), it.value.is_some()));
         let mut call = CheckRecords {
             topic: self.topic.name.clone(),
             records: all.collect(),
@@ -187,50 +197,46 @@ impl Producer {
             .call_admin_once(Some(leader), &call, "check the records")
     }
 
-    /// Writes `records` to `partition` as one batch, retrying transient errors.
-    ///
-    /// # Errors
-    /// See [`ClientError`]: the batch is then not acknowledged.
+    /// Writes one batch to each partition of `batches`, with one request for each leader, and retries
+    /// transient errors.
     pub fn write(
         &mut self,
-        partition: i32,
-        records: Vec<WireRecord>,
-    ) -> Result<Written, ClientError> {
-        let count = i32::try_from(records.len()).expect("a batch has fewer than 2^31 records");
-        let mut batch = WireBatch::of(records);
-        let sequence = self.sequences.entry(partition).or_insert(0);
-        let before = *sequence;
-        if let Some((id, epoch)) = self.identity {
-            batch = batch.with_producer(id, epoch, before);
+        batches: BTreeMap<i32, Vec<WireRecord>>,
+    ) -> BTreeMap<i32, Result<Written, Unacknowledged>> {
+        let mut pending = BTreeMap::new();
+        for (partition, records) in batches {
+            pending.insert(partition, self.encode(partition, records));
         }
-        // Source: Kafka, `DefaultRecordBatch.incrementSequence`: after 2^31 - 1 comes 0.
-        *sequence = i32::try_from((i64::from(*sequence) + i64::from(count)) % (1 << 31))
-            .expect("below 2^31");
-        let wire = batch::write(&batch, self.codec).freeze();
-        let started = Instant::now();
-        // The error of an earlier attempt that may have appended the batch.
-        let mut unconfirmed = None;
+        let (started, mut results) = (Instant::now(), BTreeMap::new());
         loop {
             // If the refreshed metadata lacks the partition too, retrying does not help.
-            if !self.has(partition) {
+            if pending.keys().any(|partition| !self.has(*partition)) {
                 self.refresh();
             }
-            let error = match self.send(partition, &wire) {
-                Err(error) if self.has(partition) && self.may_retry(&error) => error,
-                Err(error) => {
-                    self.outcome_unknown = unconfirmed.is_some() || error.may_have_written();
-                    if error.is_too_large() && unconfirmed.is_none() {
-                        // Nothing was appended, so smaller batches can take its sequence numbers.
-                        self.sequences.insert(partition, before);
+            let mut retried = None;
+            for (partition, result) in self.send(&pending) {
+                let mut batch = pending.remove(&partition).expect("it was sent");
+                match result {
+                    Ok(written) => drop(results.insert(partition, Ok(written))),
+                    Err(error)
+                        if self.has(partition)
+                            && self.may_retry(&error)
+                            && started.elapsed() < self.retry_limit =>
+                    {
+                        if error.may_have_written() {
+                            batch.unconfirmed = Some(error.clone());
+                        }
+                        pending.insert(partition, batch);
+                        retried = Some(error);
                     }
-                    return Err(unconfirmed.unwrap_or(error));
+                    Err(error) => {
+                        results.insert(partition, Err(self.give_up(partition, batch, error)));
+                    }
                 }
-                written => return written,
-            };
-            if started.elapsed() >= self.retry_limit {
-                self.outcome_unknown = unconfirmed.is_some() || error.may_have_written();
-                return Err(error);
             }
+            let Some(error) = retried else {
+                return results;
+            };
             if started.elapsed() >= QUIET_MAX && !std::mem::replace(&mut self.warned, true) {
                 // Ignore write errors: there is nowhere else to report them.
                 let _ = writeln!(
@@ -239,12 +245,40 @@ impl Producer {
                     self.retry_limit.as_secs()
                 );
             }
-            if error.may_have_written() {
-                unconfirmed = Some(error);
-            }
             thread::sleep(RETRY_PAUSE);
             // The leader may have changed or come back.
             self.refresh();
+        }
+    }
+
+    /// Gives `records` the next sequence numbers of `partition`.
+    fn encode(&mut self, partition: i32, records: Vec<WireRecord>) -> Pending {
+        let count = i32::try_from(records.len()).expect("a batch has fewer than 2^31 records");
+        let mut batch = WireBatch::of(records);
+        let sequence = self.sequences.entry(partition).or_insert(0);
+        // Source: Kafka, `DefaultRecordBatch.incrementSequence`: after 2^31 - 1 comes 0.
+        let base_sequence = std::mem::replace(sequence, sequence.wrapping_add(count) & i32::MAX);
+        if let Some((id, epoch)) = self.identity {
+            batch = batch.with_producer(id, epoch, base_sequence);
+        }
+        Pending {
+            wire: batch::write(&batch, self.codec).freeze(),
+            base_sequence,
+            unconfirmed: None,
+        }
+    }
+
+    fn give_up(&mut self, partition: i32, batch: Pending, error: ClientError) -> Unacknowledged {
+        let is_outcome_unknown = batch.unconfirmed.is_some() || error.may_have_written();
+        if error.is_too_large() && !is_outcome_unknown {
+            // Nothing was appended, so smaller batches can take its sequence numbers.
+            self.sequences.insert(partition, batch.base_sequence);
+        }
+        // A later rejection would hide that the batch may be in the log.
+        let earlier = batch.unconfirmed.filter(|_| !self.may_retry(&error));
+        Unacknowledged {
+            error: earlier.unwrap_or(error),
+            is_outcome_unknown,
         }
     }
 
@@ -255,8 +289,7 @@ impl Producer {
     }
 
     fn has(&self, partition: i32) -> bool {
-        let mut known = self.topic.partitions.iter();
-        known.any(|known| known.index == partition)
+        self.topic.partition(partition).is_ok()
     }
 
     /// Refreshes the topic's metadata; keeps the old metadata on failure.
@@ -266,58 +299,96 @@ impl Producer {
         }
     }
 
-    fn send(&mut self, partition: i32, wire: &bytes::Bytes) -> Result<Written, ClientError> {
-        let what = || format!("write to {}-{partition}", self.topic.name);
-        let known = self
-            .topic
-            .partitions
-            .iter()
-            .find(|known| known.index == partition);
-        let known = known.ok_or_else(|| ClientError::Rejected {
-            what: what(),
-            code: 3,
-            message: Some(super::cluster::partitions_text(&self.topic)),
-        })?;
-        let leader = self.cluster.leader(&self.topic.name, known)?.to_owned();
+    /// Makes one attempt for each of `batches`.
+    fn send(
+        &mut self,
+        batches: &BTreeMap<i32, Pending>,
+    ) -> Vec<(i32, Result<Written, ClientError>)> {
+        let (mut results, mut leaders) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (&partition, batch) in batches {
+            let known = self
+                .topic
+                .partition(partition)
+                .map_err(|_| ClientError::Rejected {
+                    what: format!("write to {}-{partition}", self.topic.name),
+                    code: 3,
+                    message: Some(super::cluster::partitions_text(&self.topic)),
+                });
+            match known.and_then(|known| self.cluster.leader(&self.topic.name, known)) {
+                Ok(leader) => {
+                    let led = leaders.entry(leader.to_owned()).or_default();
+                    led.push((partition, batch.wire.clone()));
+                }
+                Err(error) => results.push((partition, Err(error))),
+            }
+        }
+        for (leader, led) in leaders {
+            let response = self.request(&leader, &led);
+            for (partition, _) in led {
+                let result = match &response {
+                    Ok(response) => self.read(&leader, partition, response.as_ref()),
+                    Err(error) => {
+                        Err(self
+                            .cluster
+                            .at_leader(&self.topic, partition, error.clone()))
+                    }
+                };
+                results.push((partition, result));
+            }
+        }
+        results
+    }
+
+    /// Sends `batches` to their `leader`. With acks=0 there is no response.
+    fn request(
+        &mut self,
+        leader: &str,
+        batches: &[(i32, Bytes)],
+    ) -> Result<Option<Responses>, ClientError> {
         // Without a producer id a batch is not retried, so it gets a longer timeout.
         let (answer_limit, ack_limit) = match self.identity {
             Some(_) => (RESPONSE_TIMEOUT, ACK_LIMIT_MS),
             None => (TIMEOUT, 2 * ACK_LIMIT_MS),
         };
-        let request = produce_request(&self.topic.name, self.acks, [(partition, wire.clone())])
+        let request = produce_request(&self.topic.name, self.acks, batches.iter().cloned())
             .with_timeout_ms(ack_limit);
+        let connection = self.client.connection(leader)?;
         if self.acks == Acks::None {
-            let connection = self.client.connection(&leader);
-            let connection = connection
-                .map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
             connection.send_one_way(&request, PRODUCE_MAX)?;
-            return Ok(Written {
-                partition,
-                base_offset: None,
-            });
+            return Ok(None);
         }
-        let ready = self.client.connection(&leader);
-        let ready = ready.and_then(|connection| connection.set_timeout(answer_limit));
-        ready.map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
-        let response = self.client.call_at(&leader, &request, PRODUCE_MAX);
-        let response =
-            response.map_err(|error| self.cluster.at_leader(&self.topic, partition, error))?;
-        self.client.throttle(&leader, response.throttle_time_ms);
-        let mut responses = response
-            .responses
-            .into_iter()
-            .flat_map(|topic| topic.partition_responses);
-        let response = responses.find(|response| response.index == partition);
-        let response = response.ok_or_else(|| ClientError::Malformed {
-            addr: leader,
-            why: "the response omits the partition".to_owned(),
-        })?;
-        let message = response.error_message.map(|text| text.to_string());
-        let right = Right::Topic("write", &self.topic.name);
-        self.client
-            .check(right, what(), response.error_code, message)?;
+        connection.set_timeout(answer_limit)?;
+        let response = self.client.call_at(leader, &request, PRODUCE_MAX)?;
+        self.client.throttle(leader, response.throttle_time_ms);
+        let partitions =
+            (response.responses.into_iter()).flat_map(|topic| topic.partition_responses);
+        Ok(Some(partitions.map(|one| (one.index, one)).collect()))
+    }
+
+    fn read(
+        &self,
+        leader: &str,
+        partition: i32,
+        responses: Option<&Responses>,
+    ) -> Result<Written, ClientError> {
+        let Some(responses) = responses else {
+            return Ok(Written { base_offset: None });
+        };
+        let response = responses
+            .get(&partition)
+            .ok_or_else(|| ClientError::Malformed {
+                addr: leader.to_owned(),
+                why: "the response omits the partition".to_owned(),
+            })?;
+        let (name, message) = (&self.topic.name, own(response.error_message.clone()));
+        let what = format!("write to {name}-{partition}");
+        (self.client).check(
+            Right::Topic("write", name),
+            what,
+            response.error_code,
+            message,
+        )?;
         Ok(Written {
-            partition,
             base_offset: Some(response.base_offset),
         })
     }
@@ -327,7 +398,7 @@ impl Producer {
 pub fn produce_request(
     topic: &str,
     acks: Acks,
-    batches: impl IntoIterator<Item = (i32, bytes::Bytes)>,
+    batches: impl IntoIterator<Item = (i32, Bytes)>,
 ) -> ProduceRequest {
     let data = |(partition, batch)| {
         PartitionProduceData::default()

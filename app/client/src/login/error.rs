@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 /// A connection could not be secured or authenticated. Retrying does not help: the user must change
 /// the options, or an administrator the broker.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum LoginError {
     /// A certificate, key, password, token or client configuration file is unusable.
     #[error("cannot use {} as {role}: {why}.", path.display())]
