@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use highwater_broker::{Broker, access};
 use highwater_metadata::acl::Operation;
 use highwater_partition::{OffsetError, Partition};
@@ -21,6 +22,9 @@ use crate::error_code::{ResponseError, WireCode};
 /// The offset in a request that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
+/// How many partitions of a request wait for their fsyncs at the same time.
+const CONCURRENT_PARTITIONS_MAX: usize = 128;
+
 /// Handles DeleteRecords: deletes the records before an offset and returns the new low watermark.
 pub(crate) async fn delete(
     frontend: &Arc<KafkaFrontend>,
@@ -33,17 +37,16 @@ pub(crate) async fn delete(
     let limit_deadline = broker.runtime().mono() + time_limit(request.timeout_ms);
     // Delete locally in all partitions before waiting for any follower, so that followers catch up
     // on all partitions concurrently.
-    let mut begun = Vec::new();
-    for topic in &request.topics {
+    let deletions = request.topics.iter().flat_map(|topic| {
         let allowed = context.access.topic(Operation::Delete, &topic.name);
-        for requested in &topic.partitions {
+        topic.partitions.iter().map(move |requested| async move {
+            allowed?;
             let place = (requested.partition_index, requested.offset);
-            begun.push(match allowed {
-                Ok(()) => delete_one(broker, &topic.name, place, limit_deadline).await,
-                Err(error) => Err(error),
-            });
-        }
-    }
+            delete_one(broker, &topic.name, place, limit_deadline).await
+        })
+    });
+    let deletions = stream::iter(deletions).buffered(CONCURRENT_PARTITIONS_MAX);
+    let begun: Vec<_> = deletions.collect().await;
     let mut begun = begun.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
