@@ -36,7 +36,7 @@ impl DataDir {
         self.checkpoints
             .lock()
             .remove(&TopicIdPartition::new(topic_id, name.partition));
-        let to = format!("{DELETED}{topic_id}-{}", name.partition);
+        let to = deleted_name(name, topic_id);
         // A power loss may restore a directory that an earlier deletion renamed.
         remove_dir_if_exists(&self.disk, &to)?;
         match self.disk.rename(&name.to_string(), &to) {
@@ -86,7 +86,7 @@ impl DataDir {
             self.checkpoints
                 .lock()
                 .remove(&TopicIdPartition::new(*topic_id, name.partition));
-            let to = format!("{DELETED}{topic_id}-{}", name.partition);
+            let to = deleted_name(name, *topic_id);
             let moved = remove_dir_if_exists(&self.disk, &to)
                 .and_then(|()| self.disk.rename(&name.to_string(), &to));
             match moved {
@@ -106,6 +106,18 @@ impl DataDir {
         failed
     }
 
+    /// Removes the directory that [`DataDir::delete_partitions`] has renamed, if it exists.
+    ///
+    /// # Errors
+    /// An I/O error. [`DataDir::remove_deleted`] removes the rest.
+    pub fn remove_deleted_partition(
+        &self,
+        name: &TopicPartition,
+        topic_id: TopicId,
+    ) -> Result<(), DiskError> {
+        remove_dir_if_exists(&self.disk, &deleted_name(name, topic_id))
+    }
+
     /// Removes the directories of deleted partitions, including those of earlier runs. Returns
     /// their number.
     ///
@@ -121,6 +133,10 @@ impl DataDir {
         }
         Ok(count)
     }
+}
+
+fn deleted_name(name: &TopicPartition, topic_id: TopicId) -> String {
+    format!("{DELETED}{topic_id}-{}", name.partition)
 }
 
 fn remove_dir_if_exists(disk: &Disk, path: &str) -> Result<(), DiskError> {

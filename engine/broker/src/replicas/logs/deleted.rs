@@ -40,7 +40,12 @@ impl LogManager {
         failed
             .values()
             .for_each(|error| self.log_failed_removal(error));
-        self.remove_renamed_dirs();
+        for (name, topic) in dirs {
+            if let Err(error) = ctx.data_dir.remove_deleted_partition(name, *topic) {
+                self.failed_removals.lock().has_renamed = true;
+                self.log_failed_removal(&error);
+            }
+        }
         // These replicas must be removed from the checkpoint. If one is reassigned back and this
         // broker crashes, its new log would otherwise appear to have lost the old one's records.
         self.write_checkpoint().await;
