@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use super::MetadataState;
 use super::names::folded;
+use super::partition_counts::PartitionCounts;
 use super::record::{ConfigChange, MetadataRecord, Topic};
 use super::remote::TokenState;
 use crate::links::Mirror;
@@ -98,7 +99,7 @@ impl MetadataState {
                 partitions,
                 creator,
             } => {
-                let topic = self.topic_mut(*id)?;
+                let (topic, counts) = self.topic_mut(*id)?;
                 let count = topic.partitions.len();
                 if count != *first as usize {
                     return Err(Inconsistent::PartitionGap {
@@ -107,10 +108,12 @@ impl MetadataState {
                         first: *first,
                     });
                 }
+                counts.remove_topic(topic);
                 topic.partitions.extend(partitions.iter().cloned());
                 if topic.creators.values().next_back() != Some(creator) {
                     topic.creators.insert(*first, creator.clone());
                 }
+                counts.add_topic(topic);
                 let name = Arc::clone(&topic.name);
                 if self.topic_history(*id).is_some() {
                     let routing = &mut Arc::make_mut(&mut self.mapping).routing;
@@ -123,15 +126,17 @@ impl MetadataState {
                 partition,
                 state,
             } => {
-                let topic = self.topic_mut(*id)?;
-                let current = topic.partitions.get_mut(*partition as usize).filter(|old| {
+                let (topic, counts) = self.topic_mut(*id)?;
+                let current = topic.partitions.get(*partition as usize).filter(|old| {
                     old.leader_epoch <= state.leader_epoch
                         && old.partition_epoch < state.partition_epoch
                 });
                 let (id, partition) = (*id, *partition);
                 let current = current.ok_or(Inconsistent::PartitionBack { id, partition })?;
                 let is_unclean_election = current.unclean_epoch < state.unclean_epoch;
-                *current = state.clone();
+                counts.remove_partition(topic, partition as usize);
+                topic.partitions[partition as usize] = state.clone();
+                counts.add_partition(topic, partition as usize);
                 if is_unclean_election {
                     // The new leader may lack these segments, and reports the ones that it has.
                     self.sealed
@@ -143,7 +148,7 @@ impl MetadataState {
                 changes,
                 default_durability,
             } => {
-                let topic = self.topic_mut(*id)?;
+                let (topic, _) = self.topic_mut(*id)?;
                 configure(&mut topic.configs, changes);
                 topic.default_durability = *default_durability;
                 if !topic.is_tiered() {
@@ -453,6 +458,7 @@ impl MetadataState {
         }
         self.names.insert(topic.id, Arc::clone(&name));
         self.partition_count += topic.partitions.len() as u64;
+        self.partition_counts.add_topic(topic);
         self.topics.insert(name, Arc::clone(topic));
         Ok(())
     }
@@ -475,6 +481,7 @@ impl MetadataState {
             }
         }
         self.partition_count -= topic.partitions.len() as u64;
+        self.partition_counts.remove_topic(&topic);
         Arc::make_mut(&mut self.replication_targets).remove_topic(id);
         self.sealed.remove_topic(id);
         self.remote.remove_topic(&topic);
@@ -482,14 +489,18 @@ impl MetadataState {
         Ok(())
     }
 
-    fn topic_mut(&mut self, id: TopicId) -> Result<&mut Topic, Inconsistent> {
+    /// The caller updates the counts if it changes partitions.
+    fn topic_mut(
+        &mut self,
+        id: TopicId,
+    ) -> Result<(&mut Topic, &mut PartitionCounts), Inconsistent> {
         let unknown = Inconsistent::UnknownTopic { id };
         let name = self.names.get(&id).ok_or(unknown)?;
         let topic = self
             .topics
             .get_mut(name)
             .expect("a topic with an id has a name");
-        Ok(Arc::make_mut(topic))
+        Ok((Arc::make_mut(topic), &mut self.partition_counts))
     }
 }
 

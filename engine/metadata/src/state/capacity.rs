@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::partition_usage::PartitionUsage;
 use super::placement::Placement;
-use super::{MetadataState, PartitionState, PlacementRules};
+use super::{MetadataState, PlacementRules};
 
 /// The inodes of a new replica: its directory and first segment.
 const INODES_AT_CREATION: u64 = 2;
@@ -81,12 +81,10 @@ pub(crate) struct Capacity {
 
 impl Capacity {
     pub(crate) fn new(state: &MetadataState, broker: BrokerId, limits: Option<HostLimits>) -> Self {
-        let topics = state.topics();
-        let hosted = topics.map(|topic| replicas_on(broker, &topic.partitions));
         Self {
             broker,
             limits,
-            hosted: hosted.sum(),
+            hosted: state.partition_counts.replicas_on(broker) as u64,
             added: 0,
             usage: PartitionUsage::new(state),
         }
@@ -150,11 +148,6 @@ impl Capacity {
 /// An eighth of the open files is left for sealed segments and internal topics.
 fn replicas_max(open_files: u64) -> u64 {
     open_files - open_files / 8
-}
-
-fn replicas_on(broker: BrokerId, partitions: &[PartitionState]) -> u64 {
-    let is_hosted = |partition: &&PartitionState| partition.replicas.contains(&broker);
-    partitions.iter().filter(is_hosted).count() as u64
 }
 
 #[cfg(test)]

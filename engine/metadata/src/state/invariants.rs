@@ -65,6 +65,8 @@ impl MetadataState {
             self.partition_count, partition_count,
             "the number of partitions"
         );
+        let counts = super::PartitionCounts::of(self.topics().map(|topic| &**topic));
+        assert_eq!(self.partition_counts, counts, "the counts by creator");
     }
 
     fn check_leaders_are_unfenced(&self) {

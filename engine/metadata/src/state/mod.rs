@@ -21,6 +21,7 @@ mod links;
 mod memory;
 mod missing_directory;
 mod names;
+mod partition_counts;
 mod partition_state;
 mod partition_usage;
 mod partitions;
@@ -50,6 +51,7 @@ use crate::mapping::Mapping;
 use crate::quotas::Quotas;
 use crate::rebalance::{Rebalance, ReplicationTargets};
 use crate::settings::{BrokerConfigs, Layers, StaticSettings};
+use partition_counts::PartitionCounts;
 use sealed::Sealed;
 
 pub use alter_isr::AlterIsrError;
@@ -89,7 +91,7 @@ pub const PRODUCER_ID_BLOCK: i64 = 1_000;
 /// The replicated cluster metadata. Cheap to clone, and cheap to update one topic in.
 ///
 /// # Invariants
-/// - `names`, `folded` and `partition_count` are indexes that follow from `topics`.
+/// - `names`, `folded`, `partition_count` and `partition_counts` are indexes that follow from `topics`.
 /// - Every partition satisfies the invariants of [`PartitionState`].
 /// - A commit that fences a broker also takes away its partition leaderships.
 ///
@@ -113,6 +115,7 @@ pub struct MetadataState {
     /// Names with `.` or `_`, by their form with `_` for each `.`: names with equal forms collide.
     folded: BTreeMap<String, Vec<Arc<str>>>,
     partition_count: u64,
+    partition_counts: PartitionCounts,
     cluster_configs: BrokerConfigs,
     broker_configs: BTreeMap<BrokerId, BrokerConfigs>,
     group_configs: Arc<group_configs::GroupConfigs>,

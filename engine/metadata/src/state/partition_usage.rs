@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use highwater_types::{BrokerId, FairUsage, LimitExceeded, Principal, Resource};
 
+use super::partition_counts::Counted;
 use super::placement::Placement;
 use super::{MetadataState, PlacementRules};
 
@@ -27,27 +28,14 @@ pub(super) struct PartitionUsage {
 
 impl PartitionUsage {
     pub(super) fn new(state: &MetadataState) -> Self {
-        let anonymous = Principal::anonymous();
-        let mut counts = BTreeMap::<_, (usize, BTreeMap<BrokerId, usize>)>::new();
-        for topic in state.topics() {
-            let mut rest = &topic.partitions[..];
-            for (first, creator) in topic.creators.iter().rev().chain([(&0, &anonymous)]) {
-                let created = rest.split_off(*first as usize..).unwrap_or_default();
-                let (partitions, replicas) = counts.entry(creator).or_default();
-                *partitions += created.len();
-                for broker in created.iter().flat_map(|partition| &partition.replicas) {
-                    *replicas.entry(*broker).or_default() += 1;
-                }
-            }
-        }
         let mut usage = Self {
             partitions: FairUsage::new(PARTITIONS),
             replicas: BTreeMap::new(),
         };
-        for (creator, (partitions, replicas)) in counts {
-            usage.partitions.add(creator, partitions);
-            for (broker, count) in replicas {
-                usage.on(broker).add(creator, count);
+        for (creator, counted, count) in state.partition_counts.iter() {
+            match counted {
+                Counted::Partitions => usage.partitions.add(creator, count),
+                Counted::ReplicasOn(broker) => usage.on(broker).add(creator, count),
             }
         }
         usage

@@ -87,6 +87,7 @@ impl MetadataState {
                 state.check();
             }
         }
+        self.partition_counts = super::PartitionCounts::of(self.topics().map(|topic| &**topic));
         // The new leaders report the segments that they have.
         self.sealed = super::Sealed::default();
         let mapping = Arc::make_mut(&mut self.mapping);
