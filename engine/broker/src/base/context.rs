@@ -198,10 +198,8 @@ impl BrokerContext {
 
     /// Replaces the catalog with a changed copy.
     pub(crate) fn change_catalog(&self, change: impl FnOnce(&mut Catalog)) {
-        let mut catalog = self.catalog.lock();
-        let mut changed = Catalog::clone(&catalog);
-        change(&mut changed);
-        *catalog = Arc::new(changed);
+        // It is copied only while a reader holds the old snapshot.
+        change(Arc::make_mut(&mut self.catalog.lock()));
         self.budget.wake();
     }
 
