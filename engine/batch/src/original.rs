@@ -12,10 +12,11 @@
 //! batches are cached whole.
 
 use bytes::{Bytes, BytesMut};
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::{LeaderEpoch, Offset, ProducerId};
 
-use super::header::at;
-use super::{Codec, Decoded};
+use super::header::{self, at};
+use super::record::RawRecord;
+use super::{BatchError, BatchHeader, Codec, Decoded, HEADER_BYTES, Scratch, framing};
 
 /// A producer's batch that has the same content as the log's frames.
 #[derive(Clone, Debug)]
@@ -66,4 +67,46 @@ pub fn patch(batch: &mut [u8], base: Offset, epoch: LeaderEpoch) {
     batch[..size_of::<i64>()].copy_from_slice(&base.wire().to_be_bytes());
     let epoch_end = at::LEADER_EPOCH + size_of::<i32>();
     batch[at::LEADER_EPOCH..epoch_end].copy_from_slice(&epoch.wire().to_be_bytes());
+}
+
+/// Replaces the producer id of the v2 batch `wire`, without reading its records.
+///
+/// # Errors
+/// As [`BatchHeader::parse`].
+pub fn set_producer_id(wire: &mut [u8], id: ProducerId) -> Result<(), BatchError> {
+    let old = BatchHeader::parse(wire)?;
+    let new = BatchHeader {
+        producer_id: id.0,
+        ..old
+    };
+    header::seal(&new, old.combine_crc(old.crc), &mut wire[..old.wire_len()]);
+    Ok(())
+}
+
+/// Whether every client can decompress the v2 batch `wire`, which the caller has decompressed to
+/// `records_len` bytes.
+#[must_use]
+pub fn has_portable_framing(wire: &[u8], codec: Codec, records_len: usize) -> bool {
+    let payload = wire.get(HEADER_BYTES..).unwrap_or_default();
+    // A gzip member ends with the length of its content.
+    let is_one_member = payload.ends_with(&(records_len as u32).to_le_bytes());
+    framing::is_portable(codec, payload) && (codec != Codec::Gzip || is_one_member)
+}
+
+/// The offset and timestamp of each record of the v2 batch `wire`, which has the records of stored
+/// frames. Returns `None` if it is malformed, or its records are longer than `len_max` bytes.
+#[must_use]
+pub fn timestamps(wire: &[u8], len_max: usize) -> Option<Vec<(Offset, i64)>> {
+    let (header, mut scratch) = (BatchHeader::parse(wire).ok()?, Scratch::new());
+    let mut rest = &wire[HEADER_BYTES..header.wire_len()];
+    let codec = header.codec().ok()?;
+    if codec != Codec::None {
+        scratch.inflate_all(codec, rest, len_max).ok()?;
+        rest = scratch.inflated();
+    }
+    let mut found = Vec::new();
+    while !rest.is_empty() {
+        found.push(RawRecord::take(&mut rest)?.offset_and_timestamp(&header)?);
+    }
+    Some(found)
 }

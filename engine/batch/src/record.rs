@@ -12,9 +12,10 @@
 //! encoding. Clients write only canonical records, and differ in how they read others.
 
 use bytes::BytesMut;
+use highwater_types::Offset;
 
 use super::encode::put_bytes;
-use super::{RecordReason, varint};
+use super::{BatchHeader, RecordReason, varint};
 
 /// Minimum size of a record: its length, attributes and five one-byte varints.
 pub(super) const RECORD_BYTES_MIN: usize = 7;
@@ -35,6 +36,23 @@ pub(super) struct RawRecord<'a> {
 }
 
 impl<'a> RawRecord<'a> {
+    /// Consumes a record, including its length, from `bytes`. Returns `None` if it is malformed.
+    #[inline(always)]
+    pub(super) fn take(bytes: &mut &'a [u8]) -> Option<Self> {
+        Self::take_fast(bytes).or_else(|| {
+            let len = usize::try_from(varint::take_i32(bytes).ok()?).ok()?;
+            Self::parse(bytes.split_off(..len)?).ok()
+        })
+    }
+
+    /// Applies the deltas to `header`. Returns `None` if the offset is invalid.
+    #[inline(always)]
+    pub(super) fn offset_and_timestamp(&self, header: &BatchHeader) -> Option<(Offset, i64)> {
+        let offset = header.base_offset.checked_add(self.offset_delta.into())?;
+        let timestamp = header.base_timestamp.wrapping_add(self.timestamp_delta);
+        Some((Offset::from_wire(offset)?, timestamp))
+    }
+
     /// Fast path: consumes a record, including its length, from `bytes` if it is canonical and its
     /// leading varints take one or two bytes. This covers nearly every record and avoids per-byte
     /// bounds checks. `None` does not mean that the record is invalid: fall back to

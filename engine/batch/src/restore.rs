@@ -2,10 +2,10 @@
 
 use bytes::BytesMut;
 use highwater_record::{BatchOutline, CrcSeed, NewRecord};
-use highwater_types::{LeaderEpoch, Offset};
+use highwater_types::LeaderEpoch;
 
 use super::record::RawRecord;
-use super::{BatchHeader, HEADER_BYTES, Scratch, varint};
+use super::{BatchHeader, HEADER_BYTES, Scratch};
 
 /// Appends the frames of the v2 batch `wire` to `out`. Returns `None` if it is malformed, or if `out` would
 /// get longer than `len_max` bytes. Any input is safe.
@@ -27,13 +27,10 @@ pub fn restore(
     inflated.ok()?;
     let mut rest = scratch.inflated();
     while !rest.is_empty() {
-        let raw = RawRecord::take_fast(&mut rest).or_else(|| {
-            let len = usize::try_from(varint::take_i32(&mut rest).ok()?).ok()?;
-            RawRecord::parse(rest.split_off(..len)?).ok()
-        })?;
-        let offset = Offset::from_wire(header.base_offset.checked_add(raw.offset_delta.into())?)?;
+        let raw = RawRecord::take(&mut rest)?;
+        let (offset, timestamp) = raw.offset_and_timestamp(&header)?;
         let record = NewRecord {
-            timestamp: header.base_timestamp.wrapping_add(raw.timestamp_delta),
+            timestamp,
             key: raw.key,
             value: raw.value,
             headers: raw.headers,

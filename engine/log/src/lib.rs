@@ -70,7 +70,8 @@ pub use offline::{
 pub use packed::{
     BatchCodec, BatchSelector, BlockCache, BlockCodec, BlockEncoder, BlockRead, EncodedBatch,
     EncodedLimits, PackStep, PackedSegment, SegmentFile, SegmentPacker, compress_batches,
-    corrupt_blocks_len, decompress_batches, is_encoded, is_packed, unpack_intact_prefix,
+    compressed_batches, corrupt_blocks_len, decompress_batches, is_encoded, is_packed,
+    unpack_intact_prefix,
 };
 pub use producer_state::{
     AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, ProducerState, RejectedBatch,

@@ -5,7 +5,10 @@ use std::time::Duration;
 use highwater_protocol_kafka::batch;
 use highwater_sim_runtime::TestRuntime;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{
+    ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+};
 
 use crate::support::{
     KafkaClient, batch_of, name, packed, start_with, start_with_tail_cache, values,
@@ -144,6 +147,76 @@ fn a_lagging_consumer_gets_the_producers_bytes_before_and_after_the_roll() {
             assert!(records.chunks(sent.len()).all(|it| it.ends_with(payload)));
             assert_eq!(world.marked("packed.swapped"), swapped_count);
             assert_eq!(world.marked("fetch.encoded-blocks"), read_count);
+        }
+        assert_eq!(world.marked("packed.read"), 0);
+    });
+}
+
+#[test]
+fn the_active_segment_is_served_compressed_after_a_restart_without_a_write() {
+    let world = TestRuntime::with_sync_time(5, Duration::from_millis(1));
+    world.block_on(async {
+        let (broker, _, address) = start_with(&world, &[]).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
+        for len in [10, 100_000] {
+            let sent = packed(&batch_of(&[&"x".repeat(len)]));
+            client.send_batches("t", &[&[0]], &sent, -1).await;
+            assert_eq!(client.produced().await.error_code, 0);
+        }
+        broker.stop().await.expect("it stops cleanly");
+    });
+    let world = world.kill();
+    world.block_on(async {
+        let (_broker, _, address) = start_with(&world, &[]).await;
+        world.sleep(Duration::from_secs(2)).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.send_fetch("t", 0, 0).await;
+        let found = client.fetched().await;
+        assert_eq!(values(&found).len(), 2);
+        assert!(found.records.is_some_and(|records| records.len() < 1_000));
+    });
+}
+
+#[test]
+fn a_lookup_by_timestamp_unpacks_no_block_of_compressed_batches() {
+    let world = TestRuntime::with_sync_time(6, Duration::from_millis(1));
+    world.block_on(async {
+        let settings = [("log.roll.ms", "100000")];
+        let (_broker, _, address) = start_with(&world, &settings).await;
+        let mut client = KafkaClient::connect(&world, &address).await;
+        client.auto_create("t").await;
+        let (first_ms, mut timestamps) = (world.wall_ms() - 10_000, Vec::new());
+        for index in 0..12 {
+            // Every third batch is small, and so is in the columns of its block.
+            let value = "x".repeat(if index % 3 == 1 { 10 } else { 30_000 });
+            let mut batch = batch_of(&[value.as_str(); 4]);
+            for (record, delta) in batch.records.iter_mut().zip([20, 0, 150, 40]) {
+                record.timestamp = first_ms + 100 * index + delta;
+                timestamps.push(record.timestamp);
+            }
+            let sent = packed(&batch::WireBatch::of(batch.records));
+            client.send_batches("t", &[&[0]], &sent, -1).await;
+            assert_eq!(client.produced().await.error_code, 0);
+        }
+        world.sleep(Duration::from_secs(240)).await;
+        assert_eq!(world.marked("packed.swapped"), 1);
+
+        for wanted in (first_ms - 10..first_ms + 1_300).step_by(10) {
+            let topic = ListOffsetsTopic::default()
+                .with_name(name("t"))
+                .with_partitions(vec![ListOffsetsPartition::default().with_timestamp(wanted)]);
+            let request = ListOffsetsRequest::default()
+                .with_replica_id((-1).into())
+                .with_topics(vec![topic]);
+            client.send(ApiKey::ListOffsets, 7, &request).await;
+            let response: ListOffsetsResponse = client.receive(ApiKey::ListOffsets, 7).await;
+            let found = &response.topics[0].partitions[0];
+            let expected = (0..).zip(timestamps.clone()).find(|(_, at)| *at >= wanted);
+            assert_eq!(
+                (found.offset, found.timestamp),
+                expected.unwrap_or((-1, -1))
+            );
         }
         assert_eq!(world.marked("packed.read"), 0);
     });

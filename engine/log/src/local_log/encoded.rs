@@ -1,15 +1,26 @@
-//! Reads for Fetch that copy v2 batches from encoded blocks (ADR 29).
+//! Reads for Fetch and ListOffsets that take v2 batches from encoded blocks (ADR 29).
 
 use std::ops::Range;
 
+use highwater_batch::{BatchHeader, original};
 use highwater_runtime::{File, Runtime};
 use highwater_types::Offset;
 
 use super::prefetch::Prefetch;
-use super::{LocalLog, PACKED_BYTES_MAX};
+use super::{LocalLog, PACKED_BYTES_MAX, TimestampAndOffset};
 use crate::EncodedLimits;
 use crate::packed::{BlockRead, ReadFormat, Table};
 use crate::segment::Segment;
+
+/// A larger block is unpacked on the compute pool for a lookup by timestamp.
+const SEARCHED_BYTES_MAX: usize = 1 << 20;
+
+const WHOLE_BLOCK: EncodedLimits = EncodedLimits {
+    max_bytes: usize::MAX,
+    at_least_one: true,
+    min_bytes: 0,
+    allows_zstd: true,
+};
 
 impl LocalLog {
     /// Finds the encoded blocks for a read of `offsets`, which are committed and start at or after
@@ -63,12 +74,47 @@ impl LocalLog {
         let Some(read) = self.find_encoded(from..Offset::MAX, limits) else {
             return self.prefetch(rt, from, limits.max_bytes);
         };
-        let cold = read.prefetch()?;
-        Some(Box::pin(async move {
-            // The read falls back to the frames, and reports any error of those.
-            let _ = cold.await;
-            Ok(())
-        }))
+        read.prefetch()
+    }
+
+    /// The first block of the packed `segment` that may have a record since `timestamp`, if it is encoded and
+    /// small enough to be searched under the log's lock.
+    pub(super) fn encoded_block_since(
+        &self,
+        segment: &Segment,
+        timestamp: i64,
+    ) -> Option<BlockRead> {
+        segment.packed.as_ref()?;
+        let (offsets, plain_len) =
+            self.with_blocks(segment, |_, table| table.block_since(timestamp, self.start))?;
+        let is_searched = plain_len <= SEARCHED_BYTES_MAX
+            && (segment.start..segment.end).contains(&offsets.start);
+        is_searched.then(|| self.find_encoded(offsets, WHOLE_BLOCK))?
+    }
+
+    /// Finds the first record since `timestamp` in that block, and decompresses only its batch. After
+    /// `None`, the frames must be searched, which also reports any corruption.
+    pub(super) fn search_encoded(
+        &self,
+        segment: &Segment,
+        timestamp: i64,
+    ) -> Option<TimestampAndOffset> {
+        let block = self.encoded_block_since(segment, timestamp)?;
+        for batch in block.read(self.dir.crc_seed, WHOLE_BLOCK)? {
+            if BatchHeader::parse(&batch.wire).ok()?.max_timestamp < timestamp {
+                continue;
+            }
+            let mut records = original::timestamps(&batch.wire, SEARCHED_BYTES_MAX)?.into_iter();
+            let found = records.find(|(offset, at)| *offset >= self.start && *at >= timestamp);
+            if let Some((offset, timestamp)) = found {
+                return Some(TimestampAndOffset {
+                    offset,
+                    timestamp,
+                    epoch: batch.epoch,
+                });
+            }
+        }
+        None
     }
 
     /// Calls `read` with the packed file of `segment`, complete or partial, if there is one.

@@ -5,6 +5,7 @@ use highwater_types::{Knob, Offset};
 
 use super::LocalLog;
 use crate::config::SegmentCompression;
+use crate::packed::PROBED_BATCHES;
 use crate::scan::BatchScanner;
 use crate::segment::{FIRST_BATCH_AT, Segment};
 
@@ -33,18 +34,31 @@ impl LocalLog {
         PackingPolicy { local: self }
     }
 
-    /// Estimates from its first batch how the active segment's batches arrived, after a restart.
+    /// Estimates from its first batches how the active segment's batches arrived, after a restart. If
+    /// consumers get them compressed, the packer writes the partial file again.
     pub(crate) fn estimate_active_compression(&mut self) {
         let last = self.segments.active();
-        // A smaller segment would not roll early, and later appends soon outweigh it.
-        if last.len < ROLL_BYTES_MIN.get() / LATE_ROLL_DIVISOR {
+        // A smaller segment would get no partial file, and later appends soon outweigh it.
+        if last.len < EXTEND_BYTES_MIN.get() {
             return;
         }
-        if let Ok(file) = last.healthy_file()
-            && let Ok(Some((_, head))) =
-                BatchScanner::new(&file, FIRST_BATCH_AT, last.len, self.dir.crc_seed).next()
-        {
-            self.active.began_compressed = head.facts.attributes & BatchFacts::CODEC != 0;
+        let Ok(file) = last.healthy_file() else {
+            return;
+        };
+        let mut scanner = BatchScanner::new(&file, FIRST_BATCH_AT, last.len, self.dir.crc_seed);
+        let mut batches = std::iter::from_fn(|| Some(scanner.next().ok()??.1.facts)).peekable();
+        let is_compressed = |first: &BatchFacts| first.attributes & BatchFacts::CODEC != 0;
+        self.active.began_compressed = batches.peek().is_some_and(is_compressed);
+        let codec = self.config.packing.batch_codec;
+        // A producer's first batches are often small.
+        let count = if self.active.began_compressed {
+            PROBED_BATCHES
+        } else {
+            1
+        };
+        if batches.take(count).any(|facts| codec.of(&facts).is_some()) {
+            let last = self.segments.active_mut();
+            last.partial.wanted_len = last.len;
         }
     }
 }

@@ -75,6 +75,9 @@ impl<'a> TimestampSearch<'a> {
             if self.local.max_timestamp_of(segment)? < timestamp {
                 continue;
             }
+            if let Some(found) = self.local.search_encoded(segment, timestamp) {
+                return Ok((found.offset < self.limit).then_some(found));
+            }
             let (mut scanner, _) = self
                 .local
                 .scanner_from(segment, |index| index.floor_time(timestamp))?;

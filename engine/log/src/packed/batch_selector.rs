@@ -7,7 +7,7 @@ use highwater_batch::{BatchHeader, Codec, encode};
 use highwater_record::{BatchKind, BatchOutline, CrcSeed, StoredBatch};
 use highwater_types::{LeaderEpoch, Offset, Position};
 
-use super::encoded_block::EncodedBlock;
+use super::encoded_block::{EncodedBlock, Item};
 
 /// A read takes no further block once it has unpacked this many bytes of columns, about a millisecond.
 const COLUMN_BYTES_MAX: usize = 512 << 10;
@@ -194,6 +194,26 @@ impl BatchSelector {
             "{len} bytes exceed the limit of {max_bytes}"
         );
     }
+}
+
+/// Copies the large batches of `block`, which holds them compressed by themselves. The caller has verified
+/// its CRC. There are none in a column block.
+#[must_use]
+pub fn compressed_batches(block: &[u8], plain_len: usize) -> Vec<EncodedBatch> {
+    let Some(block) = EncodedBlock::parse(block, plain_len) else {
+        return Vec::new();
+    };
+    let copy = |item: Item<'_>| {
+        let offsets = offsets_of(&item.header)?;
+        Some(EncodedBatch {
+            base_offset: offsets.start,
+            end_offset: offsets.end,
+            epoch: LeaderEpoch::from_wire(item.header.leader_epoch)?,
+            wire: Bytes::copy_from_slice(item.wire),
+        })
+    };
+    let batches: Option<Vec<_>> = block.items().map(|item| copy(item?)).collect();
+    batches.unwrap_or_default()
 }
 
 fn offsets_of(header: &BatchHeader) -> Option<Range<Offset>> {

@@ -87,15 +87,24 @@ impl BlockEncoder {
     /// # Errors
     /// [`Corrupt`] if a batch is corrupt or incomplete.
     pub fn encode(&mut self, batches: &[u8], at: Position) -> Result<Vec<u8>, Corrupt> {
-        // The restored frames have new CRCs, so the comparison also verifies the stored ones.
-        if let Some(block) = self.try_encoded(batches)
-            && let Some(parsed) = EncodedBlock::parse(&block, batches.len())
-            && let restored = parsed.restore(&mut self.scratch)
-            && restored.is_some_and(|restored| restored.batches == batches)
-        {
-            return Ok(block);
+        let mut block = self.try_verified(batches);
+        if block.is_none() && !self.originals.is_empty() {
+            // An imported batch may encode its records in another way than its frames.
+            let originals = std::mem::take(&mut self.originals);
+            block = self.try_verified(batches);
+            self.originals = originals;
         }
-        compress_batches(batches, at, self.seed, self.column_codec)
+        block.map_or_else(
+            || compress_batches(batches, at, self.seed, self.column_codec),
+            Ok,
+        )
+    }
+
+    fn try_verified(&mut self, batches: &[u8]) -> Option<Vec<u8>> {
+        let block = self.try_encoded(batches)?;
+        let restored = EncodedBlock::parse(&block, batches.len())?.restore(&mut self.scratch)?;
+        // The restored frames have new CRCs, so the comparison also verifies the stored ones.
+        (restored.batches == batches).then_some(block)
     }
 
     /// Returns `None` if no batch qualifies, or one is found to be corrupt.
@@ -171,6 +180,7 @@ impl BlockEncoder {
             && header.attributes & !BatchFacts::CODEC == head.facts.attributes & !BatchFacts::CODEC
             && header.producer_id.max(-1)
                 == head.facts.producer.map_or(-1, |producer| producer.id.0)
+            && header.max_timestamp == head.facts.max_timestamp
             && header.record_count.cast_unsigned() == head.facts.record_count;
         let is_same =
             (original.end_offset, original.epoch) == (head.end_offset(), head.facts.leader_epoch);

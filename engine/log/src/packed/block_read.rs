@@ -3,11 +3,12 @@
 use std::ops::Range;
 
 use highwater_record::CrcSeed;
-use highwater_runtime::{BufferPool, DiskFuture, File};
+use highwater_runtime::{BufferPool, File};
 use highwater_types::Offset;
 
 use super::format::StoredBlock;
 use super::{BatchSelector, EncodedBatch, EncodedLimits, Table};
+use crate::Prefetch;
 
 /// Consecutive encoded blocks, at least one.
 pub struct BlockRead {
@@ -61,8 +62,13 @@ impl BlockRead {
     }
 
     /// Loads the blocks into the page cache. Returns `None` if they are there.
-    pub(crate) fn prefetch(&self) -> Option<DiskFuture> {
-        self.file.prefetch(self.blocks[0].at, self.stored_len())
+    pub(crate) fn prefetch(&self) -> Option<Prefetch> {
+        let load = self.file.prefetch(self.blocks[0].at, self.stored_len())?;
+        Some(Box::pin(async move {
+            // The read falls back to the frames, and reports any error of those.
+            let _ = load.await;
+            Ok(())
+        }))
     }
 
     /// Verifies the blocks, and returns their batches up to the first corrupt or unreadable block. See

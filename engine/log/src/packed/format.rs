@@ -277,6 +277,18 @@ impl Table {
             ..first + blocks[first..].partition_point(|block| block.entry.plain().start < range.end)
     }
 
+    /// The offsets from `from` on, and the plain length, of the first block that may have a record there
+    /// since `timestamp`.
+    pub(crate) fn block_since(
+        &self,
+        timestamp: i64,
+        from: Offset,
+    ) -> Option<(Range<Offset>, usize)> {
+        let mut entries = self.blocks.iter().map(|block| &block.entry);
+        let first = entries.find(|entry| entry.max_timestamp >= timestamp && entry.end > from)?;
+        Some((first.base.max(from)..first.end, first.plain_len as usize))
+    }
+
     /// The position index of the blocks that start at `offsets`, and their largest timestamp.
     pub(crate) fn index(&self, offsets: Range<Offset>) -> (PositionIndex, i64) {
         let (mut index, mut max_before) = (PositionIndex::default(), i64::MIN);

@@ -20,7 +20,7 @@ mod packer;
 mod partial;
 mod segment_file;
 
-pub use batch_selector::{BatchSelector, EncodedBatch, EncodedLimits};
+pub use batch_selector::{BatchSelector, EncodedBatch, EncodedLimits, compressed_batches};
 pub use block_cache::BlockCache;
 pub use block_encoder::{BatchCodec, BlockEncoder};
 pub use block_read::BlockRead;
@@ -31,7 +31,7 @@ pub(crate) use format::Table;
 pub use format::{is_packed, unpack_intact_prefix};
 pub use packed_file::corrupt_blocks_len;
 pub(crate) use packed_file::{PackedFile, ReadFormat};
-pub(crate) use packer::{CODEC, Goal, PackInput, SUFFIX};
+pub(crate) use packer::{CODEC, Goal, PROBED_BATCHES, PackInput, SUFFIX};
 pub use packer::{PackStep, PackedSegment, SegmentPacker};
 pub(crate) use partial::PartialState;
 pub use segment_file::SegmentFile;

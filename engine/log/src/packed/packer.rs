@@ -26,7 +26,7 @@ pub(crate) const CODEC: BlockCodec = BlockCodec::Zstd { level: 3 };
 const SAMPLE_BYTES: Knob<u64> = Knob::new("log.pack.sample.bytes", 4 << 20);
 
 /// How many batches are examined if it is not known how a segment's batches arrived.
-const PROBED_BATCHES: usize = 8;
+pub(crate) const PROBED_BATCHES: usize = 8;
 
 /// How many blocks of earlier passes one step verifies.
 const VERIFIED_BLOCKS: usize = 16;

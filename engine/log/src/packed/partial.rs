@@ -39,7 +39,7 @@ pub(super) struct Blocks {
 /// The partial file of one segment, and how far it has to be extended.
 #[derive(Default)]
 pub(crate) struct PartialState {
-    /// The position after the last batch that this process has appended, and that a block would hold encoded.
+    /// The position after the last batch that a block would hold encoded; estimated after a restart.
     pub(crate) wanted_len: u64,
     /// A pass is running, or the last one has failed or saved too little space.
     is_taken: bool,

@@ -7,8 +7,8 @@ use highwater_record::{Corrupt, CorruptReason};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind, DiskFuture, File, FileBackend};
 use highwater_types::{Offset, Position};
 
-use super::format::{PREAMBLE_BYTES, decode_preamble, has_other_version, read};
-use super::{BlockCache, PackedFile, Table, is_packed};
+use super::format::{PREAMBLE_BYTES, StoredBlock, decode_preamble, has_other_version, read};
+use super::{BlockCache, EncodedBatch, PackedFile, Table, compressed_batches, is_packed};
 use crate::plain_file::PlainFile;
 use crate::{Corruption, CorruptionKind};
 
@@ -69,6 +69,22 @@ impl SegmentFile {
     #[must_use]
     pub fn packed_len(&self) -> Option<u64> {
         self.as_packed().map(|packed| packed.file.len())
+    }
+
+    /// The end offset and the [`compressed_batches`] of the block that contains `offset`. Returns `None`
+    /// if the file is plain, or that block cannot be read.
+    #[must_use]
+    pub fn compressed_batches_at(&self, offset: Offset) -> Option<(Offset, Vec<EncodedBatch>)> {
+        let packed = self.as_packed()?;
+        let table = packed.table().ok()?;
+        let index = (table.blocks).partition_point(|block| block.entry.end <= offset);
+        let StoredBlock { at, entry } = *table.blocks.get(index)?;
+        if !entry.is_encoded {
+            return Some((entry.end, Vec::new()));
+        }
+        let stored = read(&*packed.file, at, entry.len()).ok()?;
+        let batches = compressed_batches(entry.verified(&stored)?, entry.plain_len as usize);
+        Some((entry.end, batches))
     }
 
     /// Returns the corruption in the preamble or block table of a packed file. Its records may
