@@ -1,6 +1,7 @@
 //! `highwater import`: the directories of real Kafka brokers, and small ones that tests write.
 
 mod cases;
+mod compressed;
 mod kafka_dir;
 mod limits;
 mod losses;

@@ -1,5 +1,6 @@
 //! Writes the topics of stopped brokers as a Kafka data directory.
 
+mod batch_encoder;
 mod coordinators;
 mod log_files;
 mod omissions;
@@ -17,14 +18,14 @@ use highwater_kafka_log::write::{
     self, PartitionOptions, PartitionWriter, WriteError, WrittenLog, restore_file,
 };
 use highwater_metadata::{StaticSettings, Topic};
-use highwater_protocol_kafka::batch::{self, Codec, Compressor};
-use highwater_record::StoredBatch;
-use highwater_types::{Offset, ProducerId, TopicIdPartition, TopicPartition};
+use highwater_protocol_kafka::batch::Codec;
+use highwater_types::{ProducerId, TopicIdPartition, TopicPartition};
 
 use crate::staging::{Layout, Staging};
 use crate::{Observer, ToolError, ToolErrorKind};
+use batch_encoder::BatchEncoder;
 use coordinators::{Decisions, GroupOffsets};
-use log_files::LogFiles;
+use log_files::{LogFiles, Visited};
 use source::Source;
 use tiers::{Tier, Tiers};
 
@@ -86,7 +87,7 @@ pub fn export(args: &ExportOptions<'_>, observer: Rc<dyn Observer>) -> Result<Ex
     let mut copier = Copier::new(observer);
     let mut written = Vec::new();
     for (topic, logs) in topics.iter().zip(&logs) {
-        copier.codec = topic_codec(&source, topic);
+        copier.encoder.codec = topic_codec(&source, topic);
         for (partition, log) in (0..).zip(logs) {
             let key = TopicIdPartition::new(topic.id, partition);
             let tier = tiers.get(key);
@@ -137,10 +138,7 @@ fn now_ms() -> i64 {
 
 /// Converts logs to Kafka's format, and reports the progress.
 struct Copier<'a> {
-    /// See [`topic_codec`].
-    codec: Option<Codec>,
-    /// One per codec, by wire id.
-    compressors: [Compressor; 5],
+    encoder: BatchEncoder,
     observer: &'a dyn Observer,
     /// The size of the logs that are copied, in bytes.
     done_len: u64,
@@ -149,8 +147,7 @@ struct Copier<'a> {
 impl<'a> Copier<'a> {
     fn new(observer: &'a dyn Observer) -> Self {
         Self {
-            codec: None,
-            compressors: Codec::ALL.map(|codec| Compressor::new(codec, None)),
+            encoder: BatchEncoder::new(),
             observer,
             done_len: 0,
         }
@@ -167,35 +164,21 @@ impl<'a> Copier<'a> {
     ) -> Result<WrittenLog, ToolError> {
         self.observer.progress(log.name(), self.done_len);
         let mut writer = PartitionWriter::create(dir, options)?;
-        let (mut plain, mut compressed) = (BytesMut::new(), BytesMut::new());
+        let mut wire = BytesMut::new();
         let (mut reported, mut unreported) = (self.done_len, 0);
         let done_len = self.done_len + log.file_len() + tier.map_or(0, Tier::stored_len);
-        let mut visit = |stored: &StoredBatch<'_>, starts_segment| {
-            if starts_segment {
+        let (encoder, observer) = (&mut self.encoder, self.observer);
+        let mut visit = |batch: Visited<'_>| {
+            if batch.starts_segment {
                 writer.roll();
             }
-            plain.clear();
-            let mut renumbered = stored.clone();
-            if let Some(producer) = &mut renumbered.head.facts.producer {
-                producer.id = exported_id(producer.id);
-            }
-            let encoded = batch::encode(&renumbered, Offset::ZERO, usize::MAX, &mut plain);
-            encoded.expect("the scan has verified the batch");
-            let sent_with = Codec::from_wire(stored.head.facts.attributes & 0b111);
-            match self.codec.or(sent_with) {
-                None | Some(Codec::None) => writer.append(&plain)?,
-                Some(codec) => {
-                    compressed.clear();
-                    let compressor = &mut self.compressors[usize::from(codec.wire())];
-                    let result = compressor.compress_batches(&plain, &mut compressed);
-                    result.expect("the scan has verified the batch");
-                    writer.append(&compressed)?;
-                }
-            }
-            unreported += stored.bytes.len() as u64;
+            wire.clear();
+            encoder.encode(&batch, &mut wire);
+            writer.append(&wire)?;
+            unreported += batch.stored.bytes.len() as u64;
             if unreported >= 1 << 20 {
                 reported += std::mem::take(&mut unreported);
-                self.observer.progress(log.name(), reported.min(done_len));
+                observer.progress(log.name(), reported.min(done_len));
             }
             Ok(())
         };

@@ -7,8 +7,9 @@ use std::ops::Range;
 
 use highwater_broker::KV_DIR;
 use highwater_log::{
-    AppendError, CleanError, DataDir, DataDirError, DataDirOptions, Log, LogCheckpoint, LogConfig,
-    LogError, PackStep, PackingConfig, ReplicaError, delete_partition_index,
+    AppendError, CleanError, DataDir, DataDirError, DataDirOptions, EncodedBatch, Log,
+    LogCheckpoint, LogConfig, LogError, PackStep, PackingConfig, ReplicaError, SegmentPacker,
+    delete_partition_index,
 };
 use highwater_metadata::{MetadataRecord, MetadataState, TopicSettings, bootstrap_raft_log};
 use highwater_partition::{batch_codec, segment_compression};
@@ -28,6 +29,9 @@ const UNSYNCED_ROLLS_MAX: u32 = 32;
 
 /// A last segment of this size is sealed if it will be packed.
 pub(crate) const PLAIN_TAIL_BYTES_MAX: u64 = 256 << 10;
+
+/// The packer runs before the segment is sealed once it has this many bytes of compressed batches.
+const ORIGINALS_BYTES_MAX: Knob<usize> = Knob::new("restore.originals.bytes", 2 << 20);
 
 /// Above this many producers in one partition, those of the older half of the log are forgotten.
 const PRODUCERS_MAX: usize = 100_000;
@@ -73,6 +77,31 @@ pub struct BulkLog {
     unsynced_roll_count: u32,
     /// The producers that last appended before this offset were forgotten.
     producers_from: Offset,
+    originals: Originals,
+}
+
+/// The compressed batches of the source that the packer has not used yet, in the order of their offsets.
+#[derive(Default)]
+struct Originals {
+    batches: Vec<EncodedBatch>,
+    /// Their size in bytes.
+    len: usize,
+}
+
+impl Originals {
+    fn drop_before(&mut self, end: Offset) {
+        self.batches.retain(|batch| batch.end_offset > end);
+        self.len = self.batches.iter().map(|batch| batch.wire.len()).sum();
+    }
+}
+
+impl BulkLog {
+    /// Offers the source's form of a batch that is about to be appended, so that it is not compressed
+    /// again. It is used only if it has the records of the frames.
+    pub fn add_original(&mut self, batch: EncodedBatch) {
+        self.originals.len += batch.wire.len();
+        self.originals.batches.push(batch);
+    }
 }
 
 impl BulkLoader {
@@ -145,6 +174,7 @@ impl BulkLoader {
             unsynced_len: 0,
             unsynced_roll_count: 0,
             producers_from: Offset::ZERO,
+            originals: Originals::default(),
         })
     }
 
@@ -197,6 +227,12 @@ impl BulkLoader {
         }
         bulk.active_len += len;
         bulk.unsynced_len += len;
+        if bulk.originals.len >= ORIGINALS_BYTES_MAX.get() {
+            if let Some(packer) = bulk.log.begin_extending(appended.end)? {
+                self.run_packer(bulk, packer).await?;
+            }
+            bulk.originals.drop_before(appended.end);
+        }
         if bulk.unsynced_len > UNSYNCED_BYTES_MAX.get()
             || bulk.unsynced_roll_count > UNSYNCED_ROLLS_MAX
         {
@@ -340,23 +376,37 @@ impl BulkLoader {
     /// Packs the sealed segments, so that the directory never holds more than one of them plain.
     async fn pack(&self, bulk: &mut BulkLog) -> Result<(), BulkLoadError> {
         self.sync(bulk).await?;
+        while let Some(packer) = bulk.log.begin_packing(bulk.log.end(), i64::MAX)? {
+            self.run_packer(bulk, packer).await?;
+        }
+        bulk.originals.drop_before(bulk.log.end());
+        Ok(())
+    }
+
+    async fn run_packer(
+        &self,
+        bulk: &mut BulkLog,
+        mut packer: SegmentPacker,
+    ) -> Result<(), CleanError> {
         let log = &mut bulk.log;
-        while let Some(mut packer) = log.begin_packing(log.end(), i64::MAX)? {
-            loop {
-                let step = packer.step().map_err(CleanError::Read)?;
-                if step == PackStep::Declined {
-                    log.keep_plain(&packer);
-                    break;
+        packer.set_originals(bulk.originals.batches.clone());
+        loop {
+            let step = packer.step().map_err(CleanError::Read)?;
+            if step == PackStep::Declined {
+                log.keep_plain(&packer);
+                return Ok(());
+            }
+            log.create_packed_file(&mut packer)?;
+            packer.write(&self.runtime).await?;
+            match step {
+                PackStep::Done => return log.swap_packed(packer.finish().await?),
+                PackStep::CaughtUp => {
+                    log.pause_packing(packer);
+                    return Ok(());
                 }
-                log.create_packed_file(&mut packer)?;
-                packer.write(&self.runtime).await?;
-                if step == PackStep::Done {
-                    log.swap_packed(packer.finish().await?)?;
-                    break;
-                }
+                PackStep::Continue | PackStep::Declined => {}
             }
         }
-        Ok(())
     }
 
     async fn sync(&self, bulk: &mut BulkLog) -> Result<(), BulkLoadError> {

@@ -12,7 +12,7 @@ use highwater_metadata::state::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use highwater_record::{BatchKind, StoredBatch, TransactionOutcome};
 use highwater_types::{Offset, ProducerId, TopicIdPartition};
 
-use super::log_files::LogFiles;
+use super::log_files::{LogFiles, Visited};
 use super::source::Source;
 use crate::{ToolError, ToolErrorKind};
 
@@ -27,7 +27,7 @@ impl Decisions {
         let mut prepared = BTreeMap::new();
         if let Some(topic) = source.state().topic(TRANSACTIONS_TOPIC) {
             for log in source.logs_of(topic)? {
-                log.scan(&mut |batch, _| {
+                log.scan(&mut |Visited { stored: batch, .. }| {
                     for_each_record(&log, batch, &mut |_, record| {
                         let (id, metadata) = transactions::decode_record(record)?;
                         match metadata.filter(|it| it.state == TransactionState::PrepareCommit) {
@@ -85,7 +85,7 @@ impl GroupOffsets {
         };
         let names = BTreeMap::from_iter(topics.iter().map(|it| (it.id, &it.name)));
         for (number, log) in (0..).zip(source.logs_of(topic)?) {
-            log.scan(&mut |batch, _| {
+            log.scan(&mut |Visited { stored: batch, .. }| {
                 let facts = &batch.head.facts;
                 if let Some((marker, producer)) = facts.marker.zip(facts.producer) {
                     let commit = marker.outcome == TransactionOutcome::Commit;

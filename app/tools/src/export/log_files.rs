@@ -4,15 +4,23 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use highwater_log::{HeaderError, LogCheckpoint, OfflineLog, OfflineSegment, Part};
+use highwater_log::{EncodedBatch, HeaderError, LogCheckpoint, OfflineLog, OfflineSegment, Part};
 use highwater_record::{Corrupt, CrcSeed, StoredBatch};
 use highwater_runtime::{Disk, DiskError, DiskErrorKind};
 use highwater_types::{LeaderEpoch, Offset, TopicIdPartition};
 
 use crate::{Observer, ToolError, ToolErrorKind};
 
-/// Receives a verified batch, and whether it is the first of its segment.
-pub(super) type Visitor<'a> = dyn FnMut(&StoredBatch<'_>, bool) -> Result<(), ToolError> + 'a;
+/// Receives each batch of a scan.
+pub(super) type Visitor<'a> = dyn FnMut(Visited<'_>) -> Result<(), ToolError> + 'a;
+
+/// A verified batch.
+pub(super) struct Visited<'a> {
+    pub(super) stored: &'a StoredBatch<'a>,
+    pub(super) starts_segment: bool,
+    /// The compressed batches of the block from which it was unpacked.
+    pub(super) compressed: &'a [EncodedBatch],
+}
 
 /// The last leader epoch and the end offset of a log. The greater one wins an election.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,7 +153,7 @@ impl LogFiles {
         }
         let mut first = self.segments.len().saturating_sub(1);
         loop {
-            let tip = self.scan_from(first, &mut |_, _| Ok(()))?.tip;
+            let tip = self.scan_from(first, &mut |_| Ok(()))?.tip;
             if tip.epoch.is_some() || first == 0 {
                 return Ok(tip);
             }
@@ -208,6 +216,7 @@ impl LogFiles {
             corrupt(path, &error)
         };
         scanned.tip.end = segment.start;
+        let (mut block_end, mut compressed) = (Offset::ZERO, Vec::new());
         while next_start.is_none_or(|next_start| scanned.tip.end < next_start) {
             if self.observer.is_interrupted() {
                 return Err(ToolError::failed("interrupted."));
@@ -233,7 +242,14 @@ impl LogFiles {
             }
             if end > self.start {
                 batch.verify().map_err(is_corrupt)?;
-                visit(&batch, base == segment.start)?;
+                if base >= block_end {
+                    (block_end, compressed) = file.compressed_batches_at(base).unwrap_or_default();
+                }
+                visit(Visited {
+                    stored: &batch,
+                    starts_segment: base == segment.start,
+                    compressed: &compressed,
+                })?;
             }
             (scanned.tip, scanned.is_torn) = (Tip { epoch, end }, false);
         }

@@ -10,6 +10,7 @@ use highwater_metadata::state::{RETAINED_TOPIC, SESSIONS_TOPIC};
 use highwater_types::{Omission, StateKind};
 
 use super::coordinators::{GroupOffsets, for_each_record};
+use super::log_files::Visited;
 use super::restore_files::is_readable_id;
 use super::source::Source;
 use super::tiers::Tiers;
@@ -131,7 +132,7 @@ fn live_names(
         .topic(topic)
         .map(|topic| source.logs_of(topic));
     for log in logs.transpose()?.into_iter().flatten() {
-        log.scan(&mut |batch, _| {
+        log.scan(&mut |Visited { stored: batch, .. }| {
             for_each_record(&log, batch, &mut |_, record| {
                 match record.value {
                     Some(_) => keys.insert(record.key.clone()),

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_log::compressed_batches;
 use highwater_metadata::Topic;
 use highwater_real_runtime::runtime::on_core;
 use highwater_record::{CrcSeed, StoredBatch};
@@ -12,7 +13,7 @@ use highwater_remote::ClusterStore;
 use highwater_runtime::ObjectError;
 use highwater_types::{Extent, ObjectKind, Offset, Position, TopicIdPartition};
 
-use super::log_files::{LogFiles, Visitor};
+use super::log_files::{LogFiles, Visited, Visitor};
 use super::source::Source;
 use crate::{Observer, ToolError, ToolErrorKind, backup};
 
@@ -145,6 +146,7 @@ impl Tier {
             let (corrupt, mut is_first) = (|| failure(&store.corrupt(chunk.id)), true);
             for (block, stored) in &chunk.blocks {
                 let plain = block.unpack(stored).ok_or_else(corrupt)?;
+                let compressed = compressed_batches(stored, plain.len());
                 let mut rest = &plain[..];
                 while !rest.is_empty() {
                     let batch = StoredBatch::parse(rest, Position(0), seed).ok().flatten();
@@ -154,7 +156,11 @@ impl Tier {
                     // The local log has the batch with its start offset.
                     if base <= next && next < end {
                         if end <= self.offsets.end {
-                            visit(&batch, std::mem::take(&mut is_first))?;
+                            visit(Visited {
+                                stored: &batch,
+                                starts_segment: std::mem::take(&mut is_first),
+                                compressed: &compressed,
+                            })?;
                         }
                         next = end;
                     }

@@ -1,11 +1,14 @@
 //! Writes the log of one partition from the batches of a Kafka replica.
 
+use bytes::Bytes;
 use highwater_kafka_log::convert::{Chunk, ConvertError, Converted, Converter};
-use highwater_kafka_log::{Batch, Partition, Summary};
+use highwater_kafka_log::{Batch, Partition, Summary, TimestampType};
+use highwater_log::EncodedBatch;
 use highwater_metadata::TopicSettings;
+use highwater_protocol_kafka::batch::{Codec, original};
 use highwater_record::CrcSeed;
 use highwater_recovery::BulkLog;
-use highwater_types::{Offset, TopicId, TopicPartition};
+use highwater_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use super::loader::BlockingLoader;
 use super::replicas::{Stop, Target};
@@ -65,6 +68,9 @@ impl Target for PartitionWriter<'_> {
 
     fn push(&mut self, batch: &Batch<'_>) -> Result<(), Stop> {
         let (log, converter) = self.open.as_mut().expect("a replica has begun");
+        if let Some(original) = original_of(batch) {
+            log.add_original(original);
+        }
         Ok(converter.push(batch, &mut |chunk| append(self.loader, log, &chunk))?)
     }
 
@@ -78,6 +84,21 @@ impl Target for PartitionWriter<'_> {
         self.written = (converted, len.map_err(|error| Stop::Failed(error.into()))?);
         Ok(())
     }
+}
+
+/// Copies `batch` if it is compressed, and consumers could get it unchanged.
+fn original_of(batch: &Batch<'_>) -> Option<EncodedBatch> {
+    let epoch = LeaderEpoch::from_wire(batch.header.leader_epoch)?;
+    let qualifies = batch.magic == 2
+        && batch.codec != Codec::None
+        && batch.timestamp_type() == TimestampType::Create
+        && original::has_portable_framing(batch.raw, batch.codec, batch.payload.len());
+    qualifies.then(|| EncodedBatch {
+        base_offset: batch.base_offset(),
+        end_offset: batch.last_offset().plus(1),
+        epoch,
+        wire: Bytes::copy_from_slice(batch.raw),
+    })
 }
 
 fn append(

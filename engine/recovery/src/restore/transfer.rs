@@ -7,7 +7,7 @@ use std::pin::pin;
 
 use futures_util::future::try_join_all;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use highwater_log::ReplicaError;
+use highwater_log::{ReplicaError, compressed_batches};
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_remote::{Chunk, ClusterStore, ObjectId};
 use highwater_runtime::task::timeout;
@@ -167,6 +167,11 @@ impl<'a> Transfer<'a> {
             let plain = block.unpack(stored).ok_or_else(corrupt)?;
             let (base, batches) =
                 batches_from(&plain, from, bulk.log.crc_seed()).ok_or_else(corrupt)?;
+            for original in compressed_batches(stored, plain.len()) {
+                if original.base_offset >= base {
+                    bulk.add_original(original);
+                }
+            }
             match loader.append(bulk, base, batches, false).await {
                 Err(BulkLoadError::Replica(
                     ReplicaError::Corrupt(_)

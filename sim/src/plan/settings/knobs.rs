@@ -93,6 +93,7 @@ pub const KNOBS: &[(&str, &[u64])] = &[
     ("knob.replication.copy.slots", &[1, 2]),
     ("knob.replication.dial.ms", &[300, 3_000]),
     ("knob.replication.fetch.wait.ms", &[50, 200]),
+    ("knob.restore.originals.bytes", &[1, 2_000]),
     ("knob.restore.unsynced.bytes", &[1, 2_000]),
     ("knob.retention.forced.cleaning.bytes", &[1, 3_000]),
     ("knob.share.confirmation.ms", &[100, 1_000]),
