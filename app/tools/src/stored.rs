@@ -51,6 +51,10 @@ impl<'a> StoredLog<'a> {
             // Only the adjacent segment counts: a misplaced file must not hide earlier corruption.
             let next = segments.get(index + 1).and_then(OfflineSegment::header);
             let verdict = match named.verify(end, next.map(|next| next.start_offset)) {
+                Ok(verdict) if self.was_merged(segment, &verdict) => {
+                    end = None;
+                    continue;
+                }
                 Ok(mut verdict) => {
                     let missing = all.is_empty().then(|| self.missing_head(segment));
                     for (kind, detail) in [
@@ -80,6 +84,14 @@ impl<'a> StoredLog<'a> {
             all.push((named, verdict));
         }
         all
+    }
+
+    /// Whether `segment` overlaps its predecessor only because a running broker has merged it into that one
+    /// after the directory was listed.
+    fn was_merged(&self, segment: &OfflineSegment, verdict: &Verdict) -> bool {
+        let is_absent = |now: OfflineLog| now.segments().iter().all(|one| one.no() != segment.no());
+        (verdict.corruption.iter()).any(|fault| fault.kind == FaultKind::Order)
+            && OfflineLog::open(self.log_starts.disk(), self.log.dir()).is_ok_and(is_absent)
     }
 
     fn named(&self, segment: &'a OfflineSegment) -> NamedSegment<'a> {
