@@ -89,7 +89,7 @@ fn records_that_only_the_journal_has_stop_the_tools_until_a_broker_has_replayed_
         journal.windows(6).any(|bytes| bytes == b"needle")
     });
     let expected = consume(&broker, "t", &[]);
-    broker.kill();
+    broker.kill_when_flushed(&dir.path().join("data"));
     let (data, out) = (
         text(&dir.path().join("data")),
         text(&out.path().join("kafka")),

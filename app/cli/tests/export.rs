@@ -235,7 +235,7 @@ fn an_open_transaction_is_aborted() {
     command(&broker, "topic create t");
     let mut producer = TxnProducer::init(&broker.addr, "p", "t");
     producer.send(0, "x");
-    broker.kill();
+    broker.kill_when_flushed(&fixture.path("data"));
 
     fixture.export(&[]);
     let aborted = json!([[producer.producer_id | EXPORTED_ID_BIT, 0, 1]]);

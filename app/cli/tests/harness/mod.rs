@@ -225,6 +225,16 @@ impl Broker {
         self.wait().1
     }
 
+    /// Like [`Broker::kill`], once the segments in `data` have all that the journal has, so that the
+    /// offline tools accept them.
+    pub fn kill_when_flushed(self, data: &Path) {
+        eventually("the write buffers are flushed", || {
+            let disk = highwater_real_runtime::RealDisk::open_read_only(data).expect("it exists");
+            highwater_log::needs_replay(&highwater_runtime::Disk::new(disk)) == Ok(false)
+        });
+        self.kill();
+    }
+
     /// Stops the broker with SIGTERM, and returns its exit code and standard output.
     pub fn stop(self) -> (Option<i32>, String) {
         self.signal(libc::SIGTERM)
