@@ -110,7 +110,19 @@ impl Uncommitted {
             (buffered.encoded).extend(encoded.map(|entry| (len..len + new.frames.len(), entry)));
         }
         self.charge.set(entries_len);
+        self.check();
         Ok(position)
+    }
+
+    /// Appends are added at the end, so only the last entry can be out of place.
+    #[track_caller]
+    fn check(&self) {
+        if let Appends::Buffered(buffered) = &self.appends
+            && let Some((last, _)) = buffered.encoded.last()
+        {
+            let len = self.len();
+            assert!(last.end <= len, "an entry replaces {last:?} of {len} bytes");
+        }
     }
 
     /// Appends `frames` to the file of the active `segment`. The next sync must be an fsync.
