@@ -13,6 +13,15 @@ RETRIABLE = (Error.UNKNOWN_TOPIC_OR_PARTITION, Error.LEADER_NOT_AVAILABLE, Error
              Error.COORDINATOR_LOAD_IN_PROGRESS, Error.COORDINATOR_NOT_AVAILABLE, Error.NOT_COORDINATOR)
 
 
+def values_of(partition):
+    """The values in a ShareFetch response. Of a batch with acquired records only those count, because Highwater may omit the others."""
+    def is_acquired(record):
+        return any(one["FirstOffset"] <= record["Offset"] <= one["LastOffset"] for one in partition["AcquiredRecords"])
+
+    batches = [batch.get("Records", []) for batch in parse(partition["Records"])]
+    return [record["Value"] for records in batches for record in list(filter(is_acquired, records)) or records]
+
+
 class ShareMember:
     """Has its own connection and share session. `version` is that of ShareFetch and ShareAcknowledge.
 
@@ -66,7 +75,7 @@ class ShareMember:
         } | fields)
         self.batches = [batch for one in partitions for batch in parse(one["Records"]) if "Records" in batch]
         return [error, [{"ErrorCode": one["ErrorCode"], "AckErrorCode": one["AcknowledgeErrorCode"],
-                         "Values": [it["Value"] for batch in parse(one["Records"]) for it in batch.get("Records", [])],
+                         "Values": values_of(one),
                          "Acquired": [[it["FirstOffset"], it["LastOffset"], it["DeliveryCount"]] for it in one["AcquiredRecords"]]}
                         for one in partitions]]
 
