@@ -27,13 +27,21 @@ pub enum StoredLocation {
 }
 
 impl DataDir {
-    /// Compares the stored location with the present one. A corrupt file counts as missing.
+    /// Compares the stored location with the present one. A corrupt file counts as missing, and so
+    /// does one in a bad sector.
     ///
     /// # Errors
     /// An I/O error. Try again later.
     pub fn stored_location(&self) -> Result<StoredLocation, DiskError> {
+        let is_bad_sector = |error: &DiskError| matches!(error.kind, DiskErrorKind::Failed(_));
         let content = match self.disk.read(FILE) {
             Err(error) if error.kind == DiskErrorKind::NotFound => Default::default(),
+            // Another file was read between two failures, so the error is not transient.
+            Err(error) if is_bad_sector(&error) && self.is_readable() => match self.disk.read(FILE)
+            {
+                Err(error) if is_bad_sector(&error) => Default::default(),
+                content => content?,
+            },
             content => content?,
         };
         let Opened::Body(body) = coding::open(MAGIC, VERSION, &content) else {
