@@ -137,7 +137,8 @@ struct RetainedRequest {
     connection: u32,
     /// How many more copies may arrive. A SUBSCRIBE that is sent again can add one.
     copies_left: u32,
-    received: Option<(Moment, Delivery)>,
+    /// The latest delivery of each copy.
+    received: Vec<(Moment, Delivery)>,
 }
 
 /// The history of the session.
@@ -210,7 +211,7 @@ impl Model {
                 },
                 connection: self.connection,
                 copies_left: 0,
-                received: None,
+                received: Vec::new(),
             });
             request.copies_left += 1;
         }
@@ -275,14 +276,23 @@ impl Model {
             );
             return Err(Failure::safety(RETAINED, detail));
         };
-        let earlier = request.received;
-        let is_copy = request.copies_left > 0 && !earlier.is_some_and(|it| self.is_resend(it, got));
-        if let Some(earlier) = earlier.filter(|_| !is_copy) {
-            self.check_repeat(run, RETAINED, "the retained message", earlier, got)?;
+        let copies = &request.received;
+        let resent = copies.iter().position(|copy| self.is_resend(*copy, got));
+        // After a crash, each copy may be repeated once on the next connection.
+        let repeated = (copies.iter()).rposition(|(at, _)| at.connection < self.connection);
+        let repeated = repeated.or(copies.len().checked_sub(1));
+        let earlier = resent.or(repeated.filter(|_| request.copies_left == 0));
+        if let Some(index) = earlier {
+            self.check_repeat(run, RETAINED, "the retained message", copies[index], got)?;
         }
         let request = self.retained.get_mut(&version).expect("it was just found");
-        request.copies_left -= u32::from(is_copy);
-        request.received = Some((now, got));
+        match earlier {
+            Some(index) => request.received[index] = (now, got),
+            None => {
+                request.copies_left = request.copies_left.saturating_sub(1);
+                request.received.push((now, got));
+            }
+        }
         Ok(())
     }
 
@@ -319,7 +329,7 @@ impl Model {
     /// Whether the newest SUBSCRIBE must still get the retained message.
     pub fn awaits_retained(&self) -> bool {
         let request = self.retained.get(&self.version());
-        request.is_some_and(|it| it.received.is_none() && self.survives(it.form, it.connection))
+        request.is_some_and(|it| it.received.is_empty() && self.survives(it.form, it.connection))
     }
 
     /// Whether a message must arrive that became due during `connection`. QoS 0 ends with it.
