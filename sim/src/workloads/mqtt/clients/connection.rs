@@ -134,6 +134,8 @@ impl<'a> ClientConnection<'a> {
         self.cx.run.marks.add(mark);
         // The brokers are killed at the end of a run.
         if self.cx.run.phase.get() != Phase::Done {
+            // The limit may have ended its session since the last periodic observation.
+            crate::workloads::mqtt::unread::observe(self.cx.run);
             self.cx
                 .with_connection(|connection| connection.end = Some((end, exec::now())));
         }
