@@ -145,7 +145,13 @@ impl Producer {
                 .with_transactional_id(None)
                 .with_producer_id(kafka_protocol::messages::ProducerId(-1))
                 .with_producer_epoch(-1);
-            let response = client.call(&request, INIT_PRODUCER_ID_MAX)?;
+            let deadline = Instant::now() + QUIET_MAX;
+            let mut response = client.call(&request, INIT_PRODUCER_ID_MAX)?;
+            // A Kafka broker returns this error until it has fetched its first block of ids.
+            while response.error_code == COORDINATOR_LOAD_IN_PROGRESS && Instant::now() < deadline {
+                thread::sleep(RETRY_PAUSE);
+                response = client.call(&request, INIT_PRODUCER_ID_MAX)?;
+            }
             let why = (response.error_code == COORDINATOR_LOAD_IN_PROGRESS)
                 .then(|| NO_CONTROLLER.to_owned());
             client.check(
