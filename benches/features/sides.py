@@ -60,7 +60,7 @@ class Side:
     def await_partitions(self, names: list[str], partitions: int = 1) -> None:
         wanted = {ck.TopicPartition(name, index): cka.OffsetSpec.latest() for name in names for index in range(partitions)}
         deadline = time.monotonic() + LIMIT_S
-        while any(found.exception() for found in self.admin.list_offsets(wanted).values()):
+        while any(found.exception() for found in self.admin.list_offsets(wanted, request_timeout=5).values()):
             assert time.monotonic() < deadline, f"{names[0]} has no leader"
             time.sleep(0.1)
 
