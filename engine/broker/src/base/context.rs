@@ -198,7 +198,7 @@ impl BrokerContext {
 
     /// Replaces the catalog with a changed copy.
     pub(crate) fn change_catalog(&self, change: impl FnOnce(&mut Catalog)) {
-        // It is copied only while a reader holds the old snapshot.
+        // The catalog is copied only while a reader holds the old snapshot.
         change(Arc::make_mut(&mut self.catalog.lock()));
         self.budget.wake();
     }

@@ -16,7 +16,7 @@ use highwater_types::Offset;
 
 use crate::share::{Acquired, LogRead, RecordRun};
 
-/// A batch whose records are longer when decompressed is sent whole, because it would stall the core.
+/// A batch that decompresses to more than this is sent whole, because trimming it would stall the core.
 const INFLATED_BYTES_MAX: usize = 4 << 20;
 
 /// The batches of one read.
