@@ -44,8 +44,7 @@ pub(super) struct FileInner {
     inode: Inode,
     /// The visible length; stored with release after the bytes are in the page cache.
     len: AtomicU64,
-    /// The end of the bytes that need no writeback. Only a hint.
-    clean_end: AtomicU64,
+    writeback: super::writeback::Progress,
     sealed: AtomicBool,
     /// Set after a partial write: the bytes after `len` are unknown and must be kept for recovery.
     failed: AtomicBool,
@@ -73,7 +72,7 @@ impl FileInner {
             path: path.to_owned(),
             inode,
             len: AtomicU64::new(len),
-            clean_end: AtomicU64::new(len),
+            writeback: super::writeback::Progress::new(len),
             sealed: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             is_reading_ahead: AtomicBool::new(false),
@@ -208,7 +207,7 @@ impl FileBackend for RealFile {
         let end = start + added;
         inner.len.store(end, Ordering::Release);
         let writeback = &self.disk.inner.writeback;
-        writeback.on_append(&inner.descriptor, &inner.clean_end, end);
+        writeback.on_append(&inner.descriptor, &inner.writeback, end);
         Ok(start)
     }
 
@@ -329,7 +328,7 @@ impl FileBackend for RealFile {
     }
 
     fn sync(&self) -> DiskFuture {
-        self.inner.clean_end.store(self.len(), Ordering::Relaxed);
+        self.inner.writeback.on_sync(self.len());
         // The clone of the disk keeps the data directory locked until the job has run.
         let file = self.clone();
         let done = self.disk.sync_pool_for(&self.inner.path).run(move || {

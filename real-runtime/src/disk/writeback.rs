@@ -6,7 +6,8 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use highwater_runtime::Lock;
@@ -18,9 +19,9 @@ use crate::os::page_bytes;
 /// A file is written back whenever it has grown by this much.
 const STEP_BYTES: u64 = 256 << 10;
 
-/// The last bytes of a file are left to its next fsync. Under a load on many partitions, that comes
-/// before a file has grown by this much, and one write then replaces several.
-const LAG_BYTES: u64 = 1 << 20;
+/// A file that grows by less than this between two fsyncs is left to them. Under a load on many
+/// partitions, one write then replaces several.
+const SLOW_GROWTH_BYTES: u64 = 1 << 20;
 
 /// Steps end where the delayed writes of a log end, so that none splits a large folio.
 const STEP_ALIGNMENT: u64 = 64 << 10;
@@ -36,6 +37,46 @@ type Write = (Weak<Descriptor>, Range<u64>);
 pub(super) struct Writeback {
     thread: Blocking,
     backlog: Arc<Lock<Backlog>>,
+}
+
+/// How far one file is written back. The values are only hints.
+pub(super) struct Progress {
+    /// The end of the bytes that a step or an fsync has covered.
+    clean_end: AtomicU64,
+    /// The length at the last fsync.
+    synced_len: AtomicU64,
+    /// Whether the file had grown by [`SLOW_GROWTH_BYTES`] at that fsync.
+    was_growing_fast: AtomicBool,
+}
+
+impl Progress {
+    pub(super) fn new(len: u64) -> Self {
+        Self {
+            clean_end: AtomicU64::new(len),
+            synced_len: AtomicU64::new(len),
+            was_growing_fast: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn on_sync(&self, len: u64) {
+        self.was_growing_fast.store(self.has_grown(len), Relaxed);
+        self.synced_len.store(len, Relaxed);
+        self.clean_end.store(len, Relaxed);
+    }
+
+    fn has_grown(&self, len: u64) -> bool {
+        len >= self.synced_len.load(Relaxed) + SLOW_GROWTH_BYTES
+    }
+
+    /// Takes the steps that are due in a file that has grown to `len`.
+    fn take_steps(&self, file_id: u64, len: u64) -> Option<Range<u64>> {
+        if !self.was_growing_fast.load(Relaxed) && !self.has_grown(len) {
+            return None;
+        }
+        let range = completed_steps(file_id, self.clean_end.load(Relaxed)..len)?;
+        self.clean_end.store(range.end, Relaxed);
+        Some(range)
+    }
 }
 
 /// The ranges that have not been submitted, oldest first.
@@ -55,14 +96,11 @@ impl Writeback {
         }
     }
 
-    /// Queues the completed steps of `file`, which has grown to `len`. `clean_end` is the end of the
-    /// bytes that a step or an fsync has covered, and is advanced.
-    pub(super) fn on_append(&self, file: &Arc<Descriptor>, clean_end: &AtomicU64, len: u64) {
-        let dirty = clean_end.load(Ordering::Relaxed)..len.saturating_sub(LAG_BYTES);
-        let Some(range) = completed_steps(file.id(), dirty) else {
+    /// Queues the steps that are due in `file`, which has grown to `len`.
+    pub(super) fn on_append(&self, file: &Arc<Descriptor>, progress: &Progress, len: u64) {
+        let Some(range) = progress.take_steps(file.id(), len) else {
             return;
         };
-        clean_end.store(range.end, Ordering::Relaxed);
         let mut backlog = self.backlog.lock();
         backlog.bytes += range.end - range.start;
         backlog.writes.push_back((Arc::downgrade(file), range));
@@ -133,6 +171,18 @@ mod tests {
             completed_steps(0, 5..2 * STEP_BYTES),
             Some(5..2 * STEP_BYTES)
         );
+    }
+
+    #[test]
+    fn only_a_file_that_grows_fast_is_written_back_before_its_fsync() {
+        let (progress, fast) = (Progress::new(0), SLOW_GROWTH_BYTES);
+        assert_eq!(progress.take_steps(0, fast - 1), None);
+        assert_eq!(progress.take_steps(0, fast), Some(0..fast));
+        progress.on_sync(fast);
+        let end = fast + STEP_BYTES;
+        assert_eq!(progress.take_steps(0, end), Some(fast..end));
+        progress.on_sync(end);
+        assert_eq!(progress.take_steps(0, end + STEP_BYTES), None);
     }
 
     #[test]
