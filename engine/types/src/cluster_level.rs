@@ -41,6 +41,8 @@ impl ClusterLevel {
     pub const CHANGED_USERS: Self = Self(3);
     /// The level at which the journal holds a large compressed batch as its producer sent it.
     pub const COMPRESSED_JOURNAL: Self = Self(3);
+    /// An MQTT session may store the sequence number of a QoS 2 publish before that arrives.
+    pub const RESERVED_PACKET_IDS: Self = Self(3);
     /// The highest level of this release.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
     /// The next level, as the tests of rolling upgrades imagine it: it adds one group setting and

@@ -285,6 +285,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "A QoS 0 or QoS 1 message overtakes an earlier QoS 2 message of a stored session."),
     ("qos2-replay-stored", scenario!("mqtt/qos2-across-failovers"),
         "A QoS 2 PUBLISH that is repeated before PUBREL is stored again."),
+    ("qos2-reservation-not-saved", scenario!("mqtt/qos2-crash-after-reserved-append"),
+        "A QoS 2 publish is appended with a reserved number that no snapshot has."),
     ("qos2-sent-before-save", SINGLE_NODE,
         "An outbound QoS 2 PUBLISH is sent before its packet id is durable."),
     ("queue-ignores-references", scenario!("mqtt/unread-across-failovers"),

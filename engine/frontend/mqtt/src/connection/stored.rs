@@ -80,6 +80,10 @@ impl RoundOwner for Connection {
         })
     }
 
+    fn has_required_snapshots(&self) -> bool {
+        self.session().required_snapshot().is_none()
+    }
+
     async fn save(&self) -> Result<(), Rejection> {
         Connection::save(self).await
     }
@@ -238,7 +242,7 @@ impl Connection {
                 .values()
                 .map(|it| (it.id, it.sent_below.get()))
                 .collect(),
-            ledger: stored.ledger.clone(),
+            ledger: stored.ledger.snapshot(),
         };
         let progress = progress.encode();
         let (mut subscriptions, mut len) = (Vec::new(), progress.len());

@@ -12,7 +12,7 @@ use highwater_record::{BatchBuilder, Flags, HeadersBuilder, Producer};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{Charge, Lock, interval};
 use highwater_types::{
-    FenceEpoch, Growth, Knob, OwnerTag, Principal, RoutingEpoch, TopicIdPartition,
+    ClusterLevel, FenceEpoch, Growth, Knob, OwnerTag, Principal, RoutingEpoch, TopicIdPartition,
 };
 
 use super::{Blocked, Publisher, RecordEncoder};
@@ -40,6 +40,8 @@ pub(crate) trait RoundOwner {
     fn client_id(&self) -> &str;
     fn user(&self) -> &str;
     fn ledger(&self) -> RefMut<'_, Ledger>;
+    /// Whether the snapshots that packets have waited for are durable.
+    fn has_required_snapshots(&self) -> bool;
     /// Completes when the session, as it is now, is durable.
     async fn save(&self) -> Result<(), Rejection>;
 }
@@ -99,9 +101,10 @@ impl Round {
                 .partition_by_id(partition)
                 .is_some()
         };
-        match ledger.find(packet_id, checksum) {
+        match ledger.find(publish, checksum) {
             Some(State::Numbered(partition, _)) if exists(partition) => {
-                runtime.mark("mqtt.qos2-unconfirmed")
+                runtime.mark("mqtt.qos2-unconfirmed");
+                ledger.accept_again(packet_id, checksum);
             }
             _ => ledger.accept(packet_id, checksum),
         }
@@ -140,12 +143,16 @@ type Route = (TopicIdPartition, RoutingEpoch);
 async fn store(owner: &impl RoundOwner, mut messages: Vec<Message>) -> Result<(), Rejection> {
     let (broker, mut gaps) = (&owner.ctx().broker, BTreeSet::new());
     while !messages.is_empty() {
+        let batches = next_batches(owner, &messages).await?;
+        let is_reserved = is_reserved(owner, &batches);
         let mut numbered = Vec::new();
-        for (route, mut batch) in next_batches(owner, &messages).await? {
+        for (route, mut batch) in batches {
             let producer = number(owner, (route, gaps.remove(&route.0)), &mut batch).await?;
             numbered.extend(producer.map(|producer| (route, producer, batch)));
         }
-        if !numbered.is_empty() {
+        if is_reserved {
+            broker.runtime().mark("mqtt.qos2-reserved");
+        } else if !numbered.is_empty() {
             owner.save().await?;
             broker.runtime().mark("mqtt.qos2-numbered");
         }
@@ -155,6 +162,12 @@ async fn store(owner: &impl RoundOwner, mut messages: Vec<Message>) -> Result<()
                 AppendOutcome::Committed => {
                     let next = producer.base_sequence + batch.len() as i32;
                     owner.ledger().set_stored_below(partition, next);
+                    if broker.level() >= ClusterLevel::RESERVED_PACKET_IDS {
+                        let last = batch.last().expect("a batch has messages");
+                        owner
+                            .ledger()
+                            .expect_another(partition, &last.publish.topic);
+                    }
                 }
                 AppendOutcome::SequenceGap => {
                     gaps.insert(partition);
@@ -170,6 +183,18 @@ async fn store(owner: &impl RoundOwner, mut messages: Vec<Message>) -> Result<()
         messages.retain(|it| !owner.ledger().is_stored(it.packet_id));
     }
     Ok(())
+}
+
+/// Whether `batches` is one publish whose number is durable already.
+fn is_reserved(owner: &impl RoundOwner, batches: &BTreeMap<Route, Vec<&Message>>) -> bool {
+    if let (1, Some((route, batch))) = (batches.len(), batches.first_key_value())
+        && let [message] = batch[..]
+        && owner.has_required_snapshots()
+    {
+        let topic = &message.publish.topic;
+        return owner.ledger().is_reserved(*route, message.packet_id, topic);
+    }
+    false
 }
 
 /// Groups the `messages` to append next. Unconfirmed ones keep their routes, and come first so that

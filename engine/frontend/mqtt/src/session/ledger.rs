@@ -8,18 +8,26 @@
 //!  PUBLISH --> Accepted --number, save--> Numbered --append--> Stored --PUBREL--> none
 //!                 ^------- restart ----------'
 //! ```
+//! A client that publishes one message at a time finds its number saved already: see [`reservation`].
+//!
 //! Source: MQTT 5, 4.3.3; KIP-98.
+
+mod reservation;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
 use highwater_codec::{BadReason, Field, Input, Output};
-use highwater_protocol_mqtt::ReasonCode;
+use highwater_protocol_mqtt::{Publish, ReasonCode};
 use highwater_record::Producer;
 use highwater_types::{
     ProducerEpoch, ProducerId, ProducerIdAndEpoch, RoutingEpoch, TopicIdPartition,
 };
 
+use self::reservation::Reservation;
 use super::rejected::{Rejected, RejectedPublishes};
+use crate::mapping::checksum;
 
 /// A producer starts again at this sequence number, so that none wraps.
 pub(crate) const SEQUENCE_MAX: i32 = 1 << 30;
@@ -32,15 +40,47 @@ pub(crate) const EPOCH_RANGE: i16 = 128;
 const TAG_STORED: u8 = 0;
 const TAG_NUMBERED: u8 = 1;
 const TAG_REJECTED: u8 = 2;
+const TAG_RESERVED: u8 = 3;
+const TAG_RESERVED_STORED: u8 = 4;
 
 /// The unreleased packet ids of a session, and its producers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
-    /// Each packet id with the checksum of its topic name and payload.
-    unreleased: BTreeMap<u16, (u32, State)>,
+    unreleased: BTreeMap<u16, Entry>,
     producers: BTreeMap<TopicIdPartition, Sequence>,
     /// Saved together with the numbers of the publishes that follow them.
     pub(super) rejected: RejectedPublishes,
+    reservation: Reservation,
+    /// Whether this connection has had a publish that no earlier one knew.
+    has_new_publish: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Entry {
+    /// Of the topic name and payload.
+    checksum: u32,
+    /// The checksum of the topic name, if an earlier connection has only reserved the number, and
+    /// may never have received the publish.
+    reserved_for: Option<u32>,
+    state: State,
+}
+
+impl Entry {
+    fn new(checksum: u32, state: State) -> Self {
+        Self {
+            checksum,
+            reserved_for: None,
+            state,
+        }
+    }
+
+    fn reserved(name_checksum: u32, state: State) -> Self {
+        Self {
+            checksum: 0,
+            reserved_for: Some(name_checksum),
+            state,
+        }
+    }
 }
 
 /// How far a publish is.
@@ -70,22 +110,46 @@ impl Ledger {
         self.unreleased.len()
     }
 
-    /// The state of the publish with `packet_id`, if it has this `checksum`. A client that has lost
+    /// Like [`Ledger::unreleased_count`], without the publishes that may not exist.
+    pub(crate) fn received_count(&self) -> usize {
+        let entries = self.unreleased.values();
+        entries
+            .filter(|entry| entry.reserved_for.is_none() || entry.state == State::Stored)
+            .count()
+    }
+
+    /// The state of `publish`, which has this `checksum`, if it is a repeat. A client that has lost
     /// its own state uses the packet id for another message.
-    pub(crate) fn find(&self, packet_id: u16, checksum: u32) -> Option<State> {
-        let (known, state) = self.unreleased.get(&packet_id)?;
-        (*known == checksum).then_some(*state)
+    pub(crate) fn find(&self, publish: &Publish<'_>, checksum: u32) -> Option<State> {
+        let entry = self.unreleased.get(&publish.packet_id)?;
+        let is_repeat = match entry.reserved_for {
+            None => entry.checksum == checksum,
+            // Some clients omit the DUP flag, and others send new publishes before their repeats.
+            Some(name) => {
+                name == name_checksum(publish.topic) && (publish.dup || !self.has_new_publish)
+            }
+        };
+        is_repeat.then_some(entry.state)
     }
 
     /// Adds a new publish.
     pub(crate) fn accept(&mut self, packet_id: u16, checksum: u32) {
-        self.unreleased
-            .insert(packet_id, (checksum, State::Accepted));
+        self.has_new_publish = true;
+        let entry = Entry::new(checksum, State::Accepted);
+        self.unreleased.insert(packet_id, entry);
+    }
+
+    /// Takes a repeat for which [`Ledger::find`] has returned a number.
+    pub(crate) fn accept_again(&mut self, packet_id: u16, checksum: u32) {
+        let entry = self.unreleased.get_mut(&packet_id).expect("it was found");
+        entry.checksum = checksum;
+        entry.reserved_for.take_if(|_| !self.has_new_publish);
     }
 
     /// Adds a publish whose record was imported.
     pub(crate) fn add_stored(&mut self, packet_id: u16, checksum: u32) {
-        self.unreleased.insert(packet_id, (checksum, State::Stored));
+        let entry = Entry::new(checksum, State::Stored);
+        self.unreleased.insert(packet_id, entry);
     }
 
     /// Handles a PUBREL. Returns whether the packet id was in use.
@@ -96,22 +160,25 @@ impl Ledger {
     /// Frees all packet ids, because the sender has lost its session.
     pub(crate) fn release_all(&mut self) {
         self.unreleased.clear();
+        self.cancel_reservation();
     }
 
     pub(crate) fn is_stored(&self, packet_id: u16) -> bool {
         self.state(packet_id) == Some(State::Stored)
     }
 
-    /// Where and in which epoch the publish `packet_id` was routed, if it is unconfirmed.
+    /// Where and in which epoch the publish `packet_id` was routed, if it is unconfirmed. A reserved
+    /// number gives no route, so that its publish cannot overtake the new ones before it.
     pub(crate) fn route(&self, packet_id: u16) -> Option<(TopicIdPartition, RoutingEpoch)> {
-        let State::Numbered(partition, _) = self.state(packet_id)? else {
+        let entry = self.unreleased.get(&packet_id)?;
+        let (State::Numbered(partition, _), None) = (entry.state, entry.reserved_for) else {
             return None;
         };
         Some((partition, self.producers.get(&partition)?.routing_epoch))
     }
 
     fn state(&self, packet_id: u16) -> Option<State> {
-        Some(self.unreleased.get(&packet_id)?.1)
+        Some(self.unreleased.get(&packet_id)?.state)
     }
 
     /// The producer of `partition`, and whether some of its numbers are unconfirmed.
@@ -168,7 +235,7 @@ impl Ledger {
             return false;
         };
         sequence.stored_below = next;
-        for (_, state) in self.unreleased.values_mut() {
+        for Entry { state, .. } in self.unreleased.values_mut() {
             if matches!(*state, State::Numbered(key, number) if key == partition && number < next) {
                 *state = State::Stored;
             }
@@ -179,7 +246,8 @@ impl Ledger {
     /// Starts a new sequence in `partition`, whose first batch fences delayed ones of the old
     /// sequence. The unconfirmed numbers count as not stored.
     pub(crate) fn restart(&mut self, partition: TopicIdPartition) {
-        for (_, state) in self.unreleased.values_mut() {
+        self.cancel_reservation();
+        for Entry { state, .. } in self.unreleased.values_mut() {
             if matches!(*state, State::Numbered(key, _) if key == partition) {
                 *state = State::Accepted;
             }
@@ -216,14 +284,15 @@ impl Ledger {
         if !numbered().all(fits) || stored_below >= SEQUENCE_MAX && stored_below == next {
             return None;
         }
+        self.cancel_reservation();
         let sequence = self.producers.get_mut(&partition)?;
         sequence.routing_epoch = routing_epoch;
         for (id, number) in numbered() {
-            let (_, state) = self
+            let entry = self
                 .unreleased
                 .get_mut(id)
                 .expect("the publish was accepted");
-            *state = State::Numbered(partition, number);
+            *entry = Entry::new(entry.checksum, State::Numbered(partition, number));
             sequence.next = sequence.next.max(number + 1);
         }
         Some(Producer {
@@ -244,8 +313,11 @@ impl Ledger {
         let saved = self
             .unreleased
             .iter()
-            .filter(|(_, (_, state))| *state != State::Accepted);
-        let saved = saved.map(|(packet_id, (checksum, state))| (*packet_id, *checksum, Ok(*state)));
+            .filter(|(_, entry)| entry.state != State::Accepted);
+        let saved = saved.map(|(packet_id, entry)| {
+            let checksum = entry.reserved_for.unwrap_or(entry.checksum);
+            (*packet_id, checksum, Ok(*entry))
+        });
         let rejected = self.rejected.followed().map(|(rejected, followed_by)| {
             (
                 rejected.packet_id,
@@ -258,13 +330,14 @@ impl Ledger {
             |(packet_id, checksum, outcome), out| {
                 packet_id.put(out);
                 checksum.put(out);
-                match outcome {
-                    Ok(State::Numbered(partition, number)) => {
-                        TAG_NUMBERED.put(out);
+                match outcome.map(|entry| (entry.state, entry.reserved_for)) {
+                    Ok((State::Numbered(partition, number), reserved_for)) => {
+                        reserved_for.map_or(TAG_NUMBERED, |_| TAG_RESERVED).put(out);
                         partition.put(out);
                         number.put(out);
                     }
-                    Ok(_) => TAG_STORED.put(out),
+                    Ok((_, None)) => TAG_STORED.put(out),
+                    Ok((_, Some(_))) => TAG_RESERVED_STORED.put(out),
                     Err((reason, followed_by)) => {
                         TAG_REJECTED.put(out);
                         reason.0.put(out);
@@ -296,9 +369,11 @@ impl Ledger {
         }
         for _ in 0..input.u32()? {
             let (packet_id, checksum) = (input.u16()?, input.u32()?);
-            let state = match input.u8()? {
-                TAG_STORED => State::Stored,
-                TAG_NUMBERED => State::Numbered(TopicIdPartition::take(input)?, input.i32()?),
+            let entry = match input.u8()? {
+                TAG_STORED => Entry::new(checksum, State::Stored),
+                TAG_NUMBERED => Entry::new(checksum, take_number(input)?),
+                TAG_RESERVED => Entry::reserved(checksum, take_number(input)?),
+                TAG_RESERVED_STORED => Entry::reserved(checksum, State::Stored),
                 TAG_REJECTED => {
                     ledger.rejected.push(Rejected {
                         packet_id,
@@ -310,82 +385,19 @@ impl Ledger {
                 }
                 tag => return Err(BadReason::Tag(tag)),
             };
-            ledger.unreleased.insert(packet_id, (checksum, state));
+            ledger.unreleased.insert(packet_id, entry);
         }
         Ok(ledger)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use highwater_types::TopicId;
+fn take_number(input: &mut Input) -> Result<State, BadReason> {
+    Ok(State::Numbered(
+        TopicIdPartition::take(input)?,
+        input.i32()?,
+    ))
+}
 
-    use super::*;
-
-    const PARTITION: TopicIdPartition = TopicIdPartition::new(TopicId([1; 16]), 0);
-    const ROUTE: (TopicIdPartition, RoutingEpoch) = (PARTITION, RoutingEpoch(2));
-
-    /// The ledger that another broker loads after the packet ids 1 to 3 were numbered, and 4 was
-    /// only accepted.
-    fn resumed() -> Ledger {
-        let (mut ledger, mut out) = (Ledger::default(), Output::new());
-        ledger.add_producer(PARTITION, ProducerId(9));
-        (1..=4).for_each(|id| ledger.accept(id, 7));
-        ledger.number(ROUTE, &[1, 2, 3]);
-        ledger.encode(&mut out);
-        Ledger::decode(&mut Input::new(out.into_bytes())).expect("it was encoded")
-    }
-
-    fn place(producer: Option<Producer>) -> Option<(i16, i32)> {
-        producer.map(|it| (it.epoch.0, it.base_sequence))
-    }
-
-    #[test]
-    fn repeated_publishes_keep_their_numbers_and_stored_ones_are_not_appended_again() {
-        let mut ledger = resumed();
-        assert_eq!((ledger.find(4, 7), ledger.find(3, 8)), (None, None));
-        assert!(ledger.set_stored_below(PARTITION, 1));
-        assert!(ledger.is_stored(1) && !ledger.is_stored(2));
-        assert_eq!(place(ledger.number(ROUTE, &[2])), Some((0, 1)));
-        ledger.accept(4, 7);
-        assert_eq!(place(ledger.number(ROUTE, &[2, 3, 4])), Some((0, 1)));
-        assert_eq!(ledger.find(4, 7), Some(State::Numbered(PARTITION, 3)));
-    }
-
-    #[test]
-    fn a_publish_never_takes_or_passes_a_number_that_is_unconfirmed() {
-        for packet_ids in [&[4][..], &[2], &[1, 4], &[1, 3, 2]] {
-            let mut ledger = resumed();
-            ledger.accept(4, 7);
-            assert_eq!(ledger.number(ROUTE, packet_ids), None, "{packet_ids:?}");
-            ledger.restart(PARTITION);
-            assert_eq!(place(ledger.number(ROUTE, packet_ids)), Some((1, 0)));
-        }
-    }
-
-    #[test]
-    fn a_leader_that_is_ahead_of_the_session_confirms_nothing() {
-        let mut ledger = resumed();
-        assert!(!ledger.set_stored_below(PARTITION, 4));
-        assert!(!ledger.is_stored(1));
-    }
-
-    #[test]
-    fn a_rejected_publish_has_its_golden_bytes() {
-        let (mut ledger, mut out) = (Ledger::default(), Output::new());
-        ledger.rejected.push(Rejected {
-            packet_id: 1,
-            checksum: 7,
-            reason: ReasonCode::QUOTA_EXCEEDED,
-            followed_by: Some(2),
-        });
-        ledger.encode(&mut out);
-        let bytes = out.into_bytes();
-        highwater_golden::check("mqtt-rejected-publish", |_| {
-            vec![highwater_golden::line("ledger", &bytes)]
-        });
-        let decode = |len| Ledger::decode(&mut Input::new(bytes.slice(..len)));
-        assert_eq!(decode(bytes.len()), Ok(ledger));
-        assert!((0..bytes.len()).all(|len| decode(len).is_err()));
-    }
+fn name_checksum(topic: &str) -> u32 {
+    checksum(topic, b"")
 }

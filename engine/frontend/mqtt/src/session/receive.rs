@@ -191,7 +191,7 @@ impl Session {
             let (packet_id, checksum) =
                 (publish.packet_id, checksum(publish.topic, publish.payload));
             // It still needs its PUBREC and PUBREL, whatever the ACLs and the rules say by now.
-            if stored.ledger.find(packet_id, checksum) == Some(State::Stored) {
+            if stored.ledger.find(publish, checksum) == Some(State::Stored) {
                 self.effects.push(Effect::Mark("mqtt.qos2-stored-before"));
                 self.appended(publish, false);
                 return Ok(Route::Nowhere);
@@ -206,9 +206,12 @@ impl Session {
             }
             if matches!(verdict, Verdict::Allowed) {
                 stored.ledger.rejected.on_accept(packet_id);
-            } else if stored.ledger.release(packet_id) {
-                // No PUBREL follows an error, and the client may use the packet id again.
-                self.save_before_write();
+            } else {
+                stored.ledger.cancel_reservation();
+                if stored.ledger.release(packet_id) {
+                    // No PUBREL follows an error, and the client may use the packet id again.
+                    self.save_before_write();
+                }
             }
         }
         match verdict {
@@ -330,6 +333,9 @@ impl Session {
             }
             stored.ledger.rejected.on_release(id);
             was_in_use = stored.ledger.release(id);
+            if was_in_use {
+                stored.ledger.reserve_after(id);
+            }
         }
         // Otherwise the next message with this id could be taken for the old one after a crash.
         if was_in_use {

@@ -174,7 +174,7 @@ impl Counted {
             has_will: session.has_will,
             subscriptions: subscriptions.iter().map(granted).collect(),
             in_flight_count: (progress.in_flight.len() - imported_count) as u32,
-            unreleased_count: progress.ledger.unreleased_count() as u32,
+            unreleased_count: progress.ledger.received_count() as u32,
             backlog: imported_count as u64,
             is_backlog_exact,
             deleted_offsets: progress.deleted_offsets,

@@ -39,6 +39,8 @@ pub(super) struct Publisher {
     released_again: BTreeSet<u16>,
     /// The topics that have an alias, which is their position plus one.
     aliases: Vec<&'static str>,
+    /// The packet id and the topic of the last message with QoS 1 or 2.
+    last: Option<(u16, &'static str)>,
     /// Whether the messages after the faults were sent.
     is_draining: bool,
 }
@@ -69,7 +71,9 @@ impl Publisher {
     pub fn send_burst(&mut self, plan: PublishPlan, cx: &mut Context<'_>) {
         for _ in 0..=cx.rng.next_u64() % plan.window {
             if ((self.unacked.len() + self.released.len()) as u64) < plan.window {
-                self.publish(one_of(cx.rng, &TOPICS), plan, cx);
+                let drawn = one_of(cx.rng, &TOPICS);
+                let kept = self.continued(cx).filter(|(id, _)| id % 4 != 0);
+                self.publish(kept.map_or(drawn, |(_, topic)| topic), plan, cx);
             }
         }
     }
@@ -170,6 +174,13 @@ impl Publisher {
         }
     }
 
+    /// Every second connection behaves like a device: it counts its packet ids up, and sends several
+    /// messages to one topic. The broker then reserves numbers for its QoS 2 publishes.
+    fn continued(&self, cx: &Context<'_>) -> Option<(u16, &'static str)> {
+        self.last
+            .filter(|(id, _)| cx.connection % 2 == 1 && *id < 1_000)
+    }
+
     fn next_name(&self, cx: &Context<'_>) -> String {
         format!("m{}.{}", cx.connection, self.sent.len())
     }
@@ -194,14 +205,18 @@ impl Publisher {
         let index = history.mqtt_mut().add(message);
         drop(history);
         self.sent.push(index);
-        // The lowest free packet id, so that ids are reused as early as possible.
+        // Otherwise the lowest free packet id, so that ids are reused as early as possible.
+        let first_id = self.continued(cx).map_or(1, |(id, _)| id + 1);
         let is_free = |id: &u16| {
             !self.released.contains(id) && self.unacked.iter().all(|(other, _)| other != id)
         };
         let packet_id = match qos {
             QoS::AtMostOnce => 0,
-            _ => (1..).find(is_free).expect("few ids are in use"),
+            _ => (first_id..).find(is_free).expect("few ids are in use"),
         };
+        if packet_id != 0 {
+            self.last = Some((packet_id, topic));
+        }
         self.send(packet_id, index, false, cx);
         if qos == QoS::ExactlyOnce && chance(cx.rng, 100) {
             self.replay(packet_id, index, cx);
