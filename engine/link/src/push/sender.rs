@@ -5,6 +5,7 @@
 
 mod progress;
 mod remote;
+mod schedule;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 use highwater_protocol_admin::links::LinkProblem;
 use highwater_types::{Offset, ProducerIdAndEpoch, PushProgress, TopicId, TopicIdPartition};
 
+use self::schedule::Schedule;
 use super::chunk::{Chunk, SourceId};
 use super::destination::Destination;
 use super::source::{Awaited, ReadPlan, Reading, SkipError, Source};
@@ -31,6 +33,9 @@ pub(super) struct PartitionPair {
     pub(super) remote: u32,
 }
 
+/// A partition of the remote topic to which a local topic is pushed.
+type RemotePartition = (TopicId, u32);
+
 impl PartitionPair {
     fn new(source: TopicIdPartition, remote: u32) -> Self {
         Self {
@@ -42,6 +47,10 @@ impl PartitionPair {
 
     fn source(self) -> TopicIdPartition {
         TopicIdPartition::new(self.topic, self.local)
+    }
+
+    fn remote_partition(self) -> RemotePartition {
+        (self.topic, self.remote)
     }
 }
 
@@ -76,8 +85,7 @@ pub(super) struct Sender {
     destinations: BTreeMap<PartitionPair, Destination>,
     /// The local partitions that may have something to read, in turn.
     ready: VecDeque<TopicIdPartition>,
-    /// By leader: the destinations that may have something to send, in turn.
-    scheduled: BTreeMap<i32, VecDeque<PartitionPair>>,
+    scheduled: Schedule,
     retries: BTreeSet<(Duration, PartitionPair)>,
     /// The other cluster's id; empty while it is unknown.
     pub(super) remote_cluster_id: String,
@@ -85,8 +93,9 @@ pub(super) struct Sender {
     producer: Option<ProducerIdAndEpoch>,
     /// The remote partitions for which a destination has taken `producer`. In all others, its sequence
     /// starts at 0.
-    producer_partitions: BTreeSet<(TopicId, u32)>,
-    awaiting_producer: BTreeSet<PartitionPair>,
+    producer_partitions: BTreeSet<RemotePartition>,
+    /// The local partitions that need a producer. Each new one serves one of them in every remote partition.
+    awaiting_producer: BTreeMap<RemotePartition, BTreeSet<u32>>,
     /// When the remote metadata should be fetched.
     metadata_at: Option<Duration>,
     /// The last id of a source or an attempt.
@@ -292,6 +301,7 @@ impl Sender {
         let blocked = self.destinations.values().map(Destination::blocked_len);
         assert_eq!(blocked.sum::<usize>(), self.blocked_len);
         assert!(self.blocked_len <= self.held_len);
+        self.scheduled.check();
     }
 
     /// The bytes for the partitions that make progress. They get half of what is left, so that there is

@@ -1,6 +1,5 @@
 //! The sender's side of the other cluster: topics, requests and their outcomes.
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -152,9 +151,40 @@ impl Sender {
     pub(in crate::push) fn set_producer(&mut self, producer: ProducerIdAndEpoch, now: Duration) {
         self.producer = Some(producer);
         self.producer_partitions.clear();
-        for pair in std::mem::take(&mut self.awaiting_producer) {
-            self.schedule(pair, now);
+        let mut awaiting = std::mem::take(&mut self.awaiting_producer);
+        awaiting.retain(|&(topic, remote), locals| {
+            while let Some(local) = locals.pop_first() {
+                let pair = PartitionPair {
+                    topic,
+                    local,
+                    remote,
+                };
+                let has_taken = self.lacks_producer(pair) && self.take_producer(pair);
+                self.schedule(pair, now);
+                if has_taken {
+                    break;
+                }
+            }
+            !locals.is_empty()
+        });
+        self.awaiting_producer = awaiting;
+    }
+
+    fn lacks_producer(&self, pair: PartitionPair) -> bool {
+        (self.destinations.get(&pair))
+            .is_some_and(|destination| destination.producer.is_none() && destination.has_records())
+    }
+
+    /// Gives the current producer to the destination `pair`, unless its remote partition has had it.
+    fn take_producer(&mut self, pair: PartitionPair) -> bool {
+        plant!("link-shares-producer" => self.producer_partitions.clear());
+        let is_unused =
+            self.producer.is_some() && self.producer_partitions.insert(pair.remote_partition());
+        if is_unused {
+            let destination = self.destinations.get_mut(&pair).expect("it has records");
+            destination.producer = self.producer;
         }
+        is_unused
     }
 
     /// When the next backoff ends.
@@ -181,7 +211,7 @@ impl Sender {
                 is_unreachable: false,
             }
         });
-        self.scheduled.keys().copied().collect()
+        self.scheduled.leaders()
     }
 
     /// The batches of the next request to `broker`, which is connected: one or none for each
@@ -193,40 +223,49 @@ impl Sender {
         mut len_max: usize,
         now: Duration,
     ) -> (Vec<(PartitionPair, Attempt)>, bool) {
-        let (mut request, mut included, mut left_out) = (Vec::new(), BTreeSet::new(), Vec::new());
-        while len_max > 0
-            && let Some(pair) = self.next_scheduled(broker, now)
-        {
-            let remote = (pair.topic, pair.remote);
-            if included.contains(&remote) {
-                left_out.push(pair);
-                continue;
+        let (mut request, mut is_partial) = (Vec::new(), false);
+        let mut turn_count = self.scheduled.remote_count(broker);
+        while len_max > 0 && turn_count > 0 {
+            let (pair, has_more) = self.scheduled.pop(broker).expect("a turn is left");
+            let attempt = self.next_attempt(pair, broker, len_max, now);
+            if attempt.is_some() && has_more {
+                is_partial = true;
+                self.scheduled.end_turn(broker);
             }
-            let destination = self.destinations.get_mut(&pair).expect("it is scheduled");
-            if destination.producer.is_none() && destination.has_records() {
-                plant!("link-shares-producer" => self.producer_partitions.clear());
-                if self.producer.is_none() || !self.producer_partitions.insert(remote) {
-                    self.awaiting_producer.insert(pair);
-                    continue;
-                }
-                destination.producer = self.producer;
-            }
-            self.serial += 1;
-            let id = self.serial;
-            let batch_len_max = len_max.min(self.targets[&pair.topic].batch_len_max);
-            let next = self.change(pair, now, |destination, _| {
-                destination.next_attempt(id, batch_len_max, now)
-            });
-            if let Some(attempt) = next.flatten() {
+            turn_count -= usize::from(attempt.is_some() || !has_more);
+            if let Some(attempt) = attempt {
                 len_max = len_max.saturating_sub(attempt.chunks.iter().map(Chunk::len).sum());
-                included.insert(remote);
                 request.push((pair, attempt));
             }
         }
-        for pair in left_out.iter().chain(request.iter().map(|(pair, _)| pair)) {
+        for (pair, _) in &request {
             self.schedule(*pair, now);
         }
-        (request, !left_out.is_empty())
+        (request, is_partial)
+    }
+
+    /// The next batch of `pair`, which was taken from the schedule of `broker`.
+    fn next_attempt(
+        &mut self,
+        pair: PartitionPair,
+        broker: i32,
+        len_max: usize,
+        now: Duration,
+    ) -> Option<Attempt> {
+        if !self.unschedule(pair, broker, now) {
+            return None;
+        }
+        if self.lacks_producer(pair) && !self.take_producer(pair) {
+            let awaiting = self.awaiting_producer.entry(pair.remote_partition());
+            awaiting.or_default().insert(pair.local);
+            return None;
+        }
+        self.serial += 1;
+        let id = self.serial;
+        let batch_len_max = len_max.min(self.targets[&pair.topic].batch_len_max);
+        self.change(pair, now, |destination, _| {
+            destination.next_attempt(id, batch_len_max, now)
+        })?
     }
 
     /// Records the outcome of the attempt `id`.
@@ -275,9 +314,11 @@ impl Sender {
         now: Duration,
         failure: impl Fn(Option<&Target>) -> Failure,
     ) {
-        while let Some(pair) = self.next_scheduled(broker, now) {
+        while let Some((pair, _)) = self.scheduled.pop(broker) {
             // Otherwise the outcome from its earlier leader schedules it again.
-            if self.destinations[&pair].in_flight().next().is_none() {
+            if self.unschedule(pair, broker, now)
+                && self.destinations[&pair].in_flight().next().is_none()
+            {
                 let failure = failure(self.targets.get(&pair.topic));
                 self.update(pair, now, |destination, effects| {
                     destination.fail(failure, now, effects);
@@ -286,22 +327,14 @@ impl Sender {
         }
     }
 
-    fn next_scheduled(&mut self, broker: i32, now: Duration) -> Option<PartitionPair> {
-        loop {
-            let queue = self.scheduled.get_mut(&broker)?;
-            let pair = queue.pop_front().expect("an empty queue is removed");
-            if queue.is_empty() {
-                self.scheduled.remove(&broker);
-            }
-            if let Some(destination) = self.destinations.get_mut(&pair)
-                && destination.scheduled_for == Some(broker)
-            {
-                destination.scheduled_for = None;
-                if destination.has_work(now) && !self.sources[&pair.source()].is_paused {
-                    return Some(pair);
-                }
-            }
-        }
+    /// Records that `pair` has left the schedule of `broker`. Returns whether it still has work for that.
+    fn unschedule(&mut self, pair: PartitionPair, broker: i32, now: Duration) -> bool {
+        self.destinations.get_mut(&pair).is_some_and(|destination| {
+            let leader = destination
+                .scheduled_for
+                .take_if(|leader| *leader == broker);
+            leader.is_some() && destination.has_work(now) && !self.sources[&pair.source()].is_paused
+        })
     }
 
     pub(super) fn schedule(&mut self, pair: PartitionPair, now: Duration) {
@@ -310,7 +343,7 @@ impl Sender {
             && destination.has_work(now)
             && destination.scheduled_for.replace(leader) != Some(leader)
         {
-            self.scheduled.entry(leader).or_default().push_back(pair);
+            self.scheduled.push(leader, pair);
         }
     }
 
