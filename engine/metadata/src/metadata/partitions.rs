@@ -232,13 +232,28 @@ impl Metadata {
         draft: &mut Draft<'_>,
         deposed: Option<BrokerId>,
     ) {
+        self.add_updates(draft, |state, context| {
+            state.leader_and_isr_updates(context, deposed)
+        });
+    }
+
+    /// Like [`Metadata::add_leader_and_isr_updates`], after a change of the topic `name` alone.
+    pub(super) fn add_leader_and_isr_updates_of(&self, draft: &mut Draft<'_>, name: &str) {
+        self.add_updates(draft, |state, context| {
+            MetadataState::leader_and_isr_updates_of(state.topic(name), context, None)
+        });
+    }
+
+    fn add_updates(
+        &self,
+        draft: &mut Draft<'_>,
+        decide: impl FnOnce(&MetadataState, &ElectionContext<'_>) -> Vec<MetadataRecord>,
+    ) {
         if draft.state().brokers().next().is_none() {
             // No broker has registered yet, so no broker counts as alive.
             return;
         }
-        let records = self.with_draft_context(draft, |state, context| {
-            state.leader_and_isr_updates(context, deposed)
-        });
+        let records = self.with_draft_context(draft, decide);
         self.add_decisions(draft, records);
     }
 

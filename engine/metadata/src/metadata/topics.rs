@@ -235,7 +235,7 @@ impl Metadata {
             let acked_before_fsync = acks_before_fsync(draft);
             self.add_settings(draft, record);
             // `min.insync.replicas` affects the ELR.
-            self.add_leader_and_isr_updates(draft, None);
+            self.add_leader_and_isr_updates_of(draft, name);
             if acked_before_fsync && !acks_before_fsync(draft) {
                 let records = draft.state().switch_to_fsync(name);
                 draft.add_all(records);

@@ -395,7 +395,8 @@ impl Layers<'_> {
             segment_bytes: count("segment.bytes").min(
                 tiering
                     .and_then(|limits| limits.segment_bytes_max())
-                    .unwrap_or(u64::MAX),
+                    // Produce rejects a batch that is larger than a segment.
+                    .map_or(u64::MAX, |bytes| bytes.max(count("max.message.bytes"))),
             ),
             segment_compression: block_compression(&text("segment.compression")),
             segment_compression_delay_ms: count("segment.compression.delay.ms"),

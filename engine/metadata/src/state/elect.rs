@@ -24,12 +24,13 @@
 //!   (`brokers.rs`).
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use highwater_types::{BrokerId, TopicIdPartition, plant};
 
 use super::{
     BrokerStatus, ElectionConfig, ElectionContext, MetadataRecord, MetadataState, PartitionState,
-    StatusOf,
+    StatusOf, Topic,
 };
 
 /// The statuses of the brokers that may be elected, best first.
@@ -48,8 +49,17 @@ impl MetadataState {
         context: &ElectionContext<'_>,
         deposed: Option<BrokerId>,
     ) -> Vec<MetadataRecord> {
+        Self::leader_and_isr_updates_of(self.topics(), context, deposed)
+    }
+
+    /// Like [`MetadataState::leader_and_isr_updates`], for a change that concerns only `topics`.
+    pub(crate) fn leader_and_isr_updates_of<'a>(
+        topics: impl IntoIterator<Item = &'a Arc<Topic>>,
+        context: &ElectionContext<'_>,
+        deposed: Option<BrokerId>,
+    ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
-        for topic in self.topics() {
+        for topic in topics {
             let config = (context.topic_config)(topic);
             for (state, index) in topic.partitions.iter().zip(0..) {
                 if let Some(next) =

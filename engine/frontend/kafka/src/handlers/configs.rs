@@ -23,7 +23,6 @@ use highwater_protocol_kafka::message::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
     incremental_alter_configs_response,
 };
-use highwater_runtime::task::yield_now;
 use highwater_types::BrokerId;
 
 use crate::KafkaFrontend;
@@ -327,12 +326,8 @@ async fn alter_all(
     for change in &changes {
         *times.entry((change.kind, change.name.clone())).or_default() += 1;
     }
-    let mut responses = Vec::with_capacity(changes.len());
-    for change in changes {
-        // A command that commits nothing does not await, and Raft may run on this thread.
-        if !responses.is_empty() {
-            yield_now().await;
-        }
+    let times = &times;
+    let alterations = changes.into_iter().map(|change| async move {
         let key = (change.kind, change.name);
         let response = match change.alteration {
             _ if times[&key] > 1 => {
@@ -342,8 +337,9 @@ async fn alter_all(
             Ok(what) => alter_one(broker, context, key.0, &key.1, &what, validate_only).await,
             Err(rejected) => Err(rejected),
         };
-        responses.push((key.0, key.1, response));
-    }
+        (key.0, key.1, response)
+    });
+    let responses = super::concurrently(alterations).await;
     broker.await_propagation().await;
     responses
 }

@@ -21,3 +21,21 @@ pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;
 pub(crate) mod versions;
+
+use futures_util::{StreamExt, stream};
+use highwater_runtime::task::yield_now;
+
+/// How many items of one request wait for their commits at the same time.
+const CONCURRENT_ITEMS_MAX: usize = 128;
+
+/// Starts the `items` of a request in order, so that they share commits. Returns their results in order.
+async fn concurrently<T>(items: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
+    // An item that commits nothing does not await, and Raft may run on this thread.
+    let items = stream::iter(items.enumerate()).then(|(index, item)| async move {
+        if index % 16 == 15 {
+            yield_now().await;
+        }
+        item
+    });
+    items.buffered(CONCURRENT_ITEMS_MAX).collect().await
+}

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
 use highwater_broker::{Broker, access};
 use highwater_metadata::acl::Operation;
 use highwater_partition::{OffsetError, Partition};
@@ -21,9 +20,6 @@ use crate::error_code::{ResponseError, WireCode};
 
 /// The offset in a request that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
-
-/// How many partitions of a request wait for their fsyncs at the same time.
-const CONCURRENT_PARTITIONS_MAX: usize = 128;
 
 /// Handles DeleteRecords: deletes the records before an offset and returns the new low watermark.
 pub(crate) async fn delete(
@@ -45,9 +41,7 @@ pub(crate) async fn delete(
             delete_one(broker, &topic.name, place, limit_deadline).await
         })
     });
-    let deletions = stream::iter(deletions).buffered(CONCURRENT_PARTITIONS_MAX);
-    let begun: Vec<_> = deletions.collect().await;
-    let mut begun = begun.into_iter();
+    let mut begun = super::concurrently(deletions).await.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());

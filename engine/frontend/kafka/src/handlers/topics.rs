@@ -422,23 +422,18 @@ pub(crate) async fn create_partitions(
             results.push(partitions_result(name, Err(duplicate_topic_error())));
         }
     }
-    for topic in request
-        .topics
-        .iter()
-        .filter(|topic| names[&topic.name.0] == Occurrence::Once)
-    {
-        // A command that commits nothing does not await, and Raft may run on this thread.
-        if !results.is_empty() {
-            yield_now().await;
-        }
+    let topics = request.topics.iter();
+    let topics = topics.filter(|topic| names[&topic.name.0] == Occurrence::Once);
+    let additions = topics.map(async |topic| {
         let validate_only = request.validate_only;
         plant!("validate-only-ignored" => let validate_only = false);
         let response = match context.access.topic(Operation::Alter, &topic.name) {
             Ok(()) => add_partitions(broker, topic, context.access, validate_only).await,
             Err(error) => Err(explained(error)),
         };
-        results.push(partitions_result(&topic.name, response));
-    }
+        partitions_result(&topic.name, response)
+    });
+    results.extend(super::concurrently(additions).await);
     await_propagation(broker, request.timeout_ms).await;
     CreatePartitionsResponse::default().with_results(results)
 }

@@ -152,19 +152,16 @@ pub(crate) async fn delete(
     context: &Context<'_>,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let mut results = Vec::with_capacity(request.groups_names.len());
-    for id in request.groups_names {
+    let deletions = request.groups_names.into_iter().map(|id| async move {
         let deleted = match context.access.group(Operation::Delete, &id) {
             Ok(()) => delete_one(frontend, context, &id).await,
             denied => denied,
         };
-        let code = deleted.err().map_or(0, |error| error.code());
-        results.push(
-            DeletableGroupResult::default()
-                .with_group_id(id)
-                .with_error_code(code),
-        );
-    }
+        DeletableGroupResult::default()
+            .with_group_id(id)
+            .with_error_code(deleted.err().map_or(0, |error| error.code()))
+    });
+    let results = crate::handlers::concurrently(deletions).await;
     DeleteGroupsResponse::default().with_results(results)
 }
 
