@@ -1,7 +1,9 @@
 //! The set of all ACLs, indexed by principal and resource name.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet, btree_set};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use super::{Acl, ResourceType};
@@ -22,22 +24,45 @@ pub struct Acls {
     by_principal: BTreeMap<String, Arc<Index>>,
 }
 
-/// ACLs by resource type and [`Acl::key`]. No map or set in it is empty.
+/// ACLs by resource type and [`Acl::key`]. It is one flat set, because each nested one would take
+/// several times the memory of an ACL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Index(BTreeMap<ResourceType, BTreeMap<Box<[u8]>, BTreeSet<Arc<Acl>>>>);
+pub(super) struct Index(BTreeSet<Entry>);
+
+#[derive(Clone, Debug)]
+struct Entry {
+    acl: Arc<Acl>,
+    /// The key is this many bytes at the start of the ACL's name.
+    key_len: usize,
+}
+
+/// The order of an [`Index`].
+type Place<'a> = (ResourceType, &'a [u8], Rank<'a>);
+
+/// A place among the ACLs with one key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank<'a> {
+    BeforeAll,
+    Of(&'a Acl),
+    AfterAll,
+}
+
+/// Lets a [`Place`] search for entries.
+trait HasPlace {
+    fn place(&self) -> Place<'_>;
+}
 
 impl Acls {
     /// Every ACL, ordered by resource.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Acl>> {
-        self.all.0.values().flat_map(BTreeMap::values).flatten()
+        self.all.0.iter().map(|entry| &entry.acl)
     }
 
     /// Whether `acl` is in the set.
     #[must_use]
     pub fn contains(&self, acl: &Acl) -> bool {
-        let keys = self.all.0.get(&acl.resource_type);
-        let acls = keys.and_then(|keys| keys.get(acl.key().as_bytes()));
-        acls.is_some_and(|acls| acls.contains(acl))
+        let place = (acl.resource_type, acl.key().as_bytes(), Rank::Of(acl));
+        self.all.0.contains::<dyn HasPlace>(&place)
     }
 
     /// Adds or removes `acl`.
@@ -77,27 +102,22 @@ impl Acls {
 
 impl Index {
     fn set(&mut self, acl: &Arc<Acl>, is_present: bool) {
-        let (keys, key) = (
-            self.0.entry(acl.resource_type).or_default(),
-            acl.key().as_bytes(),
-        );
-        let acls = keys.entry(key.into()).or_default();
-        if is_present {
-            acls.insert(Arc::clone(acl))
-        } else {
-            acls.remove(acl)
+        assert!(acl.name.starts_with(acl.key()), "the key of {acl:?}");
+        let entry = Entry {
+            acl: Arc::clone(acl),
+            key_len: acl.key().len(),
         };
-        if acls.is_empty() {
-            keys.remove(key);
-        }
-        if keys.is_empty() {
-            self.0.remove(&acl.resource_type);
+        if is_present {
+            self.0.insert(entry);
+        } else {
+            self.0.remove(&entry);
         }
     }
 
     pub(super) fn of_type(&self, kind: ResourceType) -> impl Iterator<Item = &Acl> {
-        let keys = self.0.get(&kind).into_iter();
-        keys.flat_map(BTreeMap::values).flatten().map(Arc::as_ref)
+        let acls = self.after((kind, b"", Rank::BeforeAll));
+        let acls = acls.map(|entry| entry.acl.as_ref());
+        acls.take_while(move |acl| acl.resource_type == kind)
     }
 
     /// The ACLs that may match `name`: those whose key is a prefix of it, the longest first.
@@ -106,18 +126,75 @@ impl Index {
         kind: ResourceType,
         name: &str,
     ) -> impl Iterator<Item = &'a Acl> {
-        let (keys, name) = (self.0.get(&kind), name.as_bytes());
-        let mut upper: Bound<&[u8]> = Included(name);
+        let name = name.as_bytes();
+        let mut upper = (kind, name, Rank::AfterAll);
         let next = move || loop {
-            let (key, acls) = keys?.range::<[u8], _>((Unbounded, upper)).next_back()?;
+            let below = (Unbounded, Excluded(&upper as &dyn HasPlace));
+            let (found, key, _) = self.0.range::<dyn HasPlace, _>(below).next_back()?.place();
+            if found != kind {
+                return None;
+            }
             let common = key.iter().zip(name).take_while(|(a, b)| a == b).count();
             if common == key.len() {
-                upper = Excluded(&name[..common]);
-                return Some(acls);
+                upper = (kind, &name[..common], Rank::BeforeAll);
+                let has_key = move |entry: &&Entry| entry.place() < (kind, key, Rank::AfterAll);
+                return Some(self.after((kind, key, Rank::BeforeAll)).take_while(has_key));
             }
             // No key between the common prefix and `key` is a prefix of `name`.
-            upper = Included(&name[..common]);
+            upper = (kind, &name[..common], Rank::AfterAll);
         };
-        std::iter::from_fn(next).flatten().map(Arc::as_ref)
+        let entries = std::iter::from_fn(next).flatten();
+        entries.map(|entry| entry.acl.as_ref())
+    }
+
+    fn after<'a>(&'a self, place: Place<'_>) -> btree_set::Range<'a, Entry> {
+        let above = (Excluded(&place as &dyn HasPlace), Unbounded);
+        self.0.range::<dyn HasPlace, _>(above)
     }
 }
+
+impl HasPlace for Entry {
+    fn place(&self) -> Place<'_> {
+        let key = &self.acl.name.as_bytes()[..self.key_len];
+        (self.acl.resource_type, key, Rank::Of(&self.acl))
+    }
+}
+
+impl HasPlace for Place<'_> {
+    fn place(&self) -> Place<'_> {
+        *self
+    }
+}
+
+impl<'a> Borrow<dyn HasPlace + 'a> for Entry {
+    fn borrow(&self) -> &(dyn HasPlace + 'a) {
+        self
+    }
+}
+
+macro_rules! order_by_place {
+    ($type:ty) => {
+        impl Ord for $type {
+            fn cmp(&self, other: &Self) -> Ordering {
+                self.place().cmp(&other.place())
+            }
+        }
+
+        impl PartialOrd for $type {
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
+
+        impl PartialEq for $type {
+            fn eq(&self, other: &Self) -> bool {
+                self.cmp(other).is_eq()
+            }
+        }
+
+        impl Eq for $type {}
+    };
+}
+
+order_by_place!(Entry);
+order_by_place!(dyn HasPlace + '_);
