@@ -28,6 +28,7 @@ mod objects;
 mod observation;
 mod once_signal;
 mod peer_certificate;
+mod read_buffer;
 mod runtime;
 mod socket;
 pub mod task;
@@ -45,7 +46,7 @@ pub use limits::{ProcessLimit, ResourceLimits};
 pub use lock::Lock;
 pub use log::{LogEvent, LogLimiter};
 pub use lru_cache::LruCache;
-pub use memory::{Buffer, BufferPool, Charge, Gauge, MemoryAccount, Table};
+pub use memory::{BatchPermit, Buffer, BufferPool, Charge, Gauge, MemoryAccount, Table};
 pub use net::{Listener, ListenerBackend, Net, NetBackend, NetError, NetFuture};
 pub use objects::{
     ObjectError, ObjectErrorKind, ObjectFuture, Objects, ObjectsBackend, ObjectsConfig,
@@ -53,6 +54,7 @@ pub use objects::{
 pub use observation::{AlterIsrStep, DispatcherMember, DispatcherState, MqttStep, Observation};
 pub use once_signal::OnceSignal;
 pub use peer_certificate::{CertificateId, ChainIds, PeerCertificate};
+pub use read_buffer::{ReadAhead, ReadBuffer};
 pub use runtime::{Pool, Runtime, RuntimeBackend};
 pub use socket::{Reader, ReaderBackend, Received, Writer, WriterBackend};
 pub use volume::{Volume, WriteClass};

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use highwater_broker::{Accepted, ClientConnection, QuotaClient, StateQuota, Throttle};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
@@ -178,7 +178,7 @@ impl Connection {
         }
         // Read as a length prefix, the start of TLS or MQTT is over 256 MiB, so it is never
         // consumed.
-        if self.input.last_frame_len == 0 {
+        if !self.input.bytes.has_had_frame() {
             self.frontend
                 .log_other_protocol(self.caller.peer, &self.input.bytes);
         }
@@ -242,10 +242,8 @@ impl Connection {
             input: &mut self.input.bytes,
         };
         self.mechanism = Some(Box::pin(exchange.run(renewal)).await.ok_or(Closed)?);
-        if self.input.bytes.is_empty() {
-            // The buffer held a password.
-            self.input.bytes = BytesMut::new();
-        }
+        // The buffer held a password.
+        self.input.bytes.shrink();
         Ok(())
     }
 

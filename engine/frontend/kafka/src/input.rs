@@ -4,12 +4,12 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use highwater_broker::{Broker, Next, PartialRequest};
 use highwater_metadata::settings::Protocol;
 use highwater_protocol_kafka::message::{FRAME_LEN_BYTES, frame_len};
 use highwater_runtime::task::{Either, LocalBoxFuture, select_biased};
-use highwater_runtime::{NetError, Reader, Runtime};
+use highwater_runtime::{NetError, ReadAhead, ReadBuffer, Reader, Runtime};
 use highwater_types::Resource;
 
 use crate::connection_memory::{ConnectionMemory, element_count};
@@ -23,25 +23,12 @@ const ELEMENTS: Resource = Resource {
     limit: "memory.limit",
 };
 
-/// Minimum buffer space for one read: enough for many small requests, or the start of a large one.
-const READ_BYTES_MIN: usize = 16 << 10;
-
-/// Maximum buffer space reserved before a frame's first byte arrives. Below this limit, the length
-/// of the previous frame is reserved.
-const READ_BYTES_MAX: usize = 1 << 20;
-
 /// Received bytes that have not been consumed as a frame yet.
 #[derive(Default)]
 pub(crate) struct Input {
-    pub(crate) bytes: BytesMut,
-    /// The length of the last complete frame, including its length prefix. The next frame is likely
-    /// the same size: a buffer of that size receives it in one read and holds nothing else, so
-    /// large batches are not copied.
-    pub(crate) last_frame_len: usize,
+    pub(crate) bytes: ReadBuffer,
     /// Whether earlier requests wait, each of which may pin a buffer.
     pub(crate) is_pipelining: bool,
-    /// The size of the allocation that `bytes` is a part of.
-    buffer_len: usize,
     /// Tracks a partially received frame, once the connection has had to wait for the rest of it.
     arrival: Option<PartialRequest>,
     timer: Timer,
@@ -86,7 +73,7 @@ pub(crate) async fn next_frame(
             let settings = broker.settings();
             if len as u64 > settings.request_bytes_max {
                 // The first bytes of a connection may be those of another protocol.
-                if input.last_frame_len > 0 {
+                if input.bytes.has_had_frame() {
                     memory.report(broker, SIZE, len, settings.request_bytes_max as usize);
                 }
                 return Err(Closed);
@@ -94,9 +81,12 @@ pub(crate) async fn next_frame(
             needed = FRAME_LEN_BYTES + len;
             if input.bytes.len() >= needed {
                 let uncounted = broker.limit_monitor().memory().uncounted_bytes();
-                let may_pin = !input.is_pipelining && input.buffer_len <= uncounted;
-                memory.set_input(input.memory_len(needed));
-                let (frame, max) = (input.take_frame(needed, may_pin), elements_max(broker));
+                let pinned_max = if input.is_pipelining { 0 } else { uncounted };
+                memory.set_input(input.bytes.memory_with_frame(needed));
+                input.arrival = None;
+                let mut frame = input.bytes.take_frame(needed, pinned_max);
+                frame.advance(FRAME_LEN_BYTES);
+                let max = elements_max(broker);
                 // An element has at least one byte.
                 if len > max
                     && let count = element_count(&frame)
@@ -118,8 +108,7 @@ pub(crate) async fn next_frame(
             let arrival = input
                 .arrival
                 .get_or_insert_with(|| PartialRequest::begin(Protocol::Kafka, now));
-            arrival.buffer_len = input.buffer_len;
-            match arrival.next(all, &memory.holder, now, arrived, needed) {
+            match arrival.next(all, &memory.holder, now, &input.bytes, needed) {
                 Next::Read(limit) => limit,
                 Next::Pause(pause) => {
                     broker.runtime().sleep(pause).await;
@@ -128,22 +117,11 @@ pub(crate) async fn next_frame(
                 Next::Close => return Err(Closed),
             }
         };
-        let Input {
-            bytes,
-            last_frame_len,
-            buffer_len,
-            timer,
-            ..
-        } = input;
+        let Input { bytes, timer, .. } = input;
         let read = pin!(async {
             reader.readable().await?;
-            reserve(
-                bytes,
-                buffer_len,
-                needed,
-                if all.is_full() { 0 } else { *last_frame_len },
-            );
-            reader.read(bytes).await
+            let ahead = all.read_ahead(Protocol::Kafka);
+            reader.read(bytes.room(needed, ahead)).await
         });
         match select_biased(read, timer.sleep(broker.runtime(), limit)).await {
             Either::First(Ok(1..)) => {}
@@ -154,45 +132,10 @@ pub(crate) async fn next_frame(
 }
 
 impl Input {
-    /// The memory that the buffer takes once its first `frame_len` bytes are taken as a frame. The
-    /// end of a large buffer is not counted, because its pages are unused.
-    fn memory_len(&self, frame_len: usize) -> usize {
-        let len = self.bytes.len();
-        if self.is_small(frame_len) && self.is_small(len - frame_len) {
-            len
-        } else {
-            len.max(self.buffer_len.min(4 * READ_BYTES_MIN))
-        }
-    }
-
-    /// Whether a part of `len` bytes is copied, so that it does not pin the buffer.
-    fn is_small(&self, len: usize) -> bool {
-        self.buffer_len > 4 * len
-    }
-
-    /// Removes the first `len` bytes and returns them without the frame's length prefix. With
-    /// `may_pin`, a small frame keeps the whole buffer, which saves a copy.
-    fn take_frame(&mut self, len: usize, may_pin: bool) -> Bytes {
-        self.last_frame_len = len;
-        self.arrival = None;
-        let mut frame = self.bytes.split_to(len).freeze();
-        if self.is_small(len) && !may_pin {
-            frame = Bytes::copy_from_slice(&frame);
-        }
-        if self.bytes.is_empty() {
-            // An idle connection keeps no buffer.
-            self.bytes = BytesMut::new();
-        } else if self.is_small(self.bytes.len()) {
-            self.bytes = BytesMut::from(&self.bytes[..]);
-            self.buffer_len = self.bytes.len();
-        }
-        frame.split_off(FRAME_LEN_BYTES)
-    }
-
     /// Completes when the client closes the connection. Buffers any bytes that arrive meanwhile;
-    /// after [`READ_BYTES_MIN`] bytes it stops reading and never completes.
+    /// after [`ReadBuffer::READ_BYTES_MIN`] bytes it stops reading and never completes.
     pub(crate) async fn wait_for_disconnect(&mut self, reader: &mut Reader) {
-        while self.bytes.len() < READ_BYTES_MIN {
+        while self.bytes.len() < ReadBuffer::READ_BYTES_MIN {
             if !matches!(self.read_ahead(reader).await, Ok(count) if count > 0) {
                 return;
             }
@@ -203,21 +146,7 @@ impl Input {
     /// Reads once, into a small buffer.
     pub(crate) async fn read_ahead(&mut self, reader: &mut Reader) -> Result<usize, NetError> {
         reader.readable().await?;
-        reserve(&mut self.bytes, &mut self.buffer_len, 0, 0);
-        reader.read(&mut self.bytes).await
-    }
-}
-
-/// Reserves space for the missing bytes, but never more than the bytes received so far or `hint`,
-/// so that a declared length alone allocates nothing.
-fn reserve(bytes: &mut BytesMut, buffer_len: &mut usize, needed: usize, hint: usize) {
-    let missing = needed.saturating_sub(bytes.len());
-    let room = missing
-        .min(bytes.len())
-        .max(hint.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
-    if bytes.capacity() - bytes.len() < room.min(missing.max(1)) {
-        bytes.reserve(room);
-        *buffer_len = bytes.capacity();
+        reader.read(self.bytes.room(0, ReadAhead::Minimal)).await
     }
 }
 

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use highwater_broker::{Authenticated, ClientConnection, Login, Step};
 use highwater_metadata::settings::Listener;
 use highwater_protocol_kafka::message::messages::{
@@ -22,7 +22,7 @@ use highwater_protocol_kafka::message::{
     ApiKey, FRAME_LEN_BYTES, Request, RequestHeader, StrBytes, decode_request, frame_len,
 };
 use highwater_runtime::task::timeout;
-use highwater_runtime::{Reader, Writer};
+use highwater_runtime::{ReadBuffer, Reader, Writer};
 use highwater_sasl::Mechanism;
 use highwater_types::plant;
 
@@ -32,9 +32,6 @@ use crate::client::{Caller, listed_client_id};
 use crate::dispatch::{Reply, dispatch, encoded};
 use crate::error_code::ResponseError;
 use crate::unsupported::{is_mqtt_connect, is_tls_handshake};
-
-/// Buffer space for one read. Most messages of a login are smaller.
-const READ_BYTES: usize = 512;
 
 /// How long a failed connection stays open, unless the client closes it or sends more. kafka-python
 /// discards a response that arrives together with the end of the stream, and reports a disconnect.
@@ -49,7 +46,7 @@ pub(crate) struct Exchange<'a> {
     pub(crate) reader: &'a mut Reader,
     pub(crate) writer: &'a mut Writer,
     /// Received bytes that are not consumed yet.
-    pub(crate) input: &'a mut BytesMut,
+    pub(crate) input: &'a mut ReadBuffer,
 }
 
 /// Whether `frame` is a request with `key`.
@@ -260,16 +257,13 @@ impl Exchange<'_> {
                     ));
                 };
                 if self.input.len() >= FRAME_LEN_BYTES + len {
-                    self.input.advance(FRAME_LEN_BYTES);
-                    return Some(self.input.split_to(len).freeze());
+                    let frame = self.input.take_frame(FRAME_LEN_BYTES + len, 0);
+                    return Some(frame.slice(FRAME_LEN_BYTES..));
                 }
             }
             self.reader.readable().await.ok()?;
-            if self.input.len() == self.input.capacity() {
-                self.input.reserve(READ_BYTES);
-            }
             self.reader
-                .read(self.input)
+                .read(self.input.room_within(FRAME_LEN_BYTES + bytes_max))
                 .await
                 .ok()
                 .filter(|count| *count > 0)?;

@@ -5,28 +5,25 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use highwater_broker::{MemoryHolder, Next, PartialRequest};
 use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{DecodeError, FixedHeader};
-use highwater_runtime::Reader;
 use highwater_runtime::task::LocalBoxFuture;
+use highwater_runtime::{ReadBuffer, Reader};
 use highwater_types::Principal;
 
 use crate::frontend::Hub;
 
-/// The buffer space for one read, unless a larger packet is arriving.
-const READ_BYTES: usize = 16 << 10;
+const READ_BYTES: usize = ReadBuffer::READ_BYTES_MIN;
 
-/// The smallest buffer of a client that has not logged in.
-const LOGIN_READ_BYTES: usize = 1 << 10;
+/// The buffer into which the input of a closing connection is read.
+const DISCARD_BYTES: usize = 1 << 10;
 
 /// The receiving half of a connection, with the bytes that were not handled yet.
 pub(crate) struct Input {
     reader: Reader,
-    bytes: BytesMut,
-    /// The consumed bytes at the start of the allocation of `bytes`.
-    consumed_len: u32,
+    bytes: ReadBuffer,
     /// The bytes of a discarded packet that have yet to arrive.
     discarded_len: u32,
     /// Limits how far a read goes beyond the first packet, while memory is short.
@@ -66,8 +63,7 @@ impl Input {
     pub(crate) fn new(reader: Reader) -> Self {
         Self {
             reader,
-            bytes: BytesMut::new(),
-            consumed_len: 0,
+            bytes: ReadBuffer::default(),
             discarded_len: 0,
             read_bytes_max: None,
             partial: None,
@@ -109,12 +105,8 @@ impl Input {
     /// Drops the first packet, of `len` bytes.
     #[inline]
     pub(crate) fn consume(&mut self, len: usize) {
-        self.bytes.advance(len);
+        self.bytes.consume(len);
         self.partial = None;
-        self.consumed_len = self.consumed_len.saturating_add(len as u32);
-        if self.bytes.is_empty() || len > 4 * READ_BYTES {
-            self.reallocate();
-        }
     }
 
     /// Drops the first packet, of `len` bytes, of which only a part need have arrived.
@@ -124,23 +116,15 @@ impl Input {
         self.discarded_len = (len - buffered) as u32;
     }
 
-    /// Frees the buffer, which the start of the next packet must not keep alive either.
-    #[inline]
-    fn reallocate(&mut self) {
-        (self.bytes, self.consumed_len) = (BytesMut::from(&self.bytes[..]), 0);
-    }
-
     /// Frees the consumed part of the buffer if that is most of it. Returns the memory that is left
     /// and is not counted as a request.
     #[inline]
     pub(super) fn shrink(&mut self) -> usize {
-        if self.consumed_len as usize > self.bytes.len() {
-            self.reallocate();
+        if self.partial.is_some() {
+            return 0;
         }
-        match self.partial {
-            Some(_) => self.consumed_len as usize,
-            None => self.consumed_len as usize + self.bytes.capacity(),
-        }
+        self.bytes.shrink();
+        self.bytes.allocation_len()
     }
 
     /// Removes the first packet, of `len` bytes.
@@ -193,6 +177,7 @@ impl Input {
         let header = FixedHeader::parse(&self.bytes).ok().flatten();
         let len = header.map_or(arrived + 1, |header| header.packet_len());
         let mut partial = self.partial.take().unwrap_or_else(|| {
+            self.bytes.shrink();
             Box::new(Partial {
                 holder: MemoryHolder::new(principal, context.waker()),
                 request: PartialRequest::begin(Protocol::Mqtt, runtime.mono()),
@@ -207,7 +192,7 @@ impl Input {
                         memory,
                         &partial.holder,
                         runtime.mono(),
-                        arrived,
+                        &self.bytes,
                         len,
                     ) {
                         Next::Read(limit) => (runtime.sleep(limit), false),
@@ -220,7 +205,7 @@ impl Input {
             if *is_paused {
                 break timer.as_mut().poll(context).map(Ok);
             }
-            let read = self.poll_read(context, hub, PartialRequest::room(arrived, len));
+            let read = self.poll_read(context, hub, len);
             if read.is_ready() || timer.as_mut().poll(context).is_pending() {
                 break read;
             }
@@ -228,9 +213,8 @@ impl Input {
         };
         partial.timer.take_if(|_| polled.is_ready());
         if header.is_some() && self.bytes.len() >= len {
-            partial
-                .request
-                .complete(memory, &partial.holder, self.bytes.len());
+            let len = self.bytes.memory_with_frame(len);
+            partial.request.complete(memory, &partial.holder, len);
         }
         self.partial = Some(partial);
         polled
@@ -262,32 +246,36 @@ impl Input {
         is_read.then_some(()).ok_or(InputError::Closed)
     }
 
-    /// Reads through the core's buffer, unless a large packet needs `room` for more bytes.
+    /// Reads through the core's buffer, unless much is missing of a packet of `needed` bytes.
     fn poll_read(
         &mut self,
         context: &mut Context<'_>,
         hub: &Hub,
-        room: usize,
+        needed: usize,
     ) -> Poll<Result<(), InputError>> {
         ready!(self.reader.poll_readable(context)).map_err(|_| InputError::Closed)?;
-        let bytes_max = hub.ctx.broker.request_memory().read_bytes_max();
-        let bytes_max = self.read_bytes_max.into_iter().chain(bytes_max).min();
-        let read = if room > READ_BYTES {
-            if self.bytes.capacity() - self.bytes.len() < READ_BYTES / 2 {
-                self.bytes.reserve(room);
-            }
-            ready!(self.reader.poll_read(context, &mut self.bytes))
+        let memory = hub.ctx.broker.request_memory();
+        let bytes_max = self
+            .read_bytes_max
+            .into_iter()
+            .chain(memory.read_bytes_max())
+            .min();
+        let arrived = self.bytes.len();
+        let room = PartialRequest::room(arrived, needed.max(arrived));
+        let read = if room > READ_BYTES || bytes_max.is_none() && needed > arrived + READ_BYTES {
+            let room = self.bytes.room(needed, memory.read_ahead(Protocol::Mqtt));
+            ready!(self.reader.poll_read(context, room))
         } else if let Some(bytes_max) = bytes_max {
             let mut buffer = BytesMut::with_capacity(room + bytes_max as usize);
             let read = ready!(self.reader.poll_read(context, &mut buffer));
-            self.bytes.extend_from_slice(&buffer);
+            self.bytes.extend(&buffer);
             read
         } else {
             let buffer = &mut *hub.read_buffer.borrow_mut();
             buffer.clear();
             buffer.reserve(READ_BYTES);
             let read = ready!(self.reader.poll_read(context, buffer));
-            self.bytes.extend_from_slice(buffer);
+            self.bytes.extend(buffer);
             read
         };
         if self.discarded_len > 0 {
@@ -301,7 +289,7 @@ impl Input {
 
     /// Frees the buffer, with the packets in it.
     pub(super) fn clear(&mut self) {
-        (self.bytes, self.consumed_len, self.partial) = (BytesMut::new(), 0, None);
+        (self.bytes, self.partial) = (ReadBuffer::default(), None);
     }
 
     /// Discards input until the client closes the connection.
@@ -309,7 +297,7 @@ impl Input {
         loop {
             self.clear();
             // The client may not have logged in.
-            if self.fill_before_login(LOGIN_READ_BYTES).await.is_err() {
+            if self.fill_before_login(DISCARD_BYTES).await.is_err() {
                 return;
             }
         }
@@ -320,17 +308,9 @@ impl Input {
 /// most. Returns `false` if the connection is closed.
 pub(crate) async fn read_within(
     reader: &mut Reader,
-    bytes: &mut BytesMut,
+    bytes: &mut ReadBuffer,
     bytes_max: usize,
 ) -> bool {
-    if reader.readable().await.is_err() {
-        return false;
-    }
-    if bytes.len() == bytes.capacity() {
-        // `reserve` may allocate more than it is asked for.
-        let capacity = (2 * bytes.len()).max(LOGIN_READ_BYTES).min(bytes_max);
-        let old = std::mem::replace(bytes, BytesMut::with_capacity(capacity));
-        bytes.extend_from_slice(&old);
-    }
-    matches!(reader.read(bytes).await, Ok(1..))
+    reader.readable().await.is_ok()
+        && matches!(reader.read(bytes.room_within(bytes_max)).await, Ok(1..))
 }

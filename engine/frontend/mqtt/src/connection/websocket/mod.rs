@@ -148,7 +148,7 @@ async fn read_request(
     len_max: usize,
     origins: OriginPolicy<'_>,
 ) -> Option<Result<(String, Bytes), Rejection>> {
-    let mut input = BytesMut::new();
+    let mut input = highwater_runtime::ReadBuffer::default();
     loop {
         let seen = input.len();
         let is_read = connection::read_within(reader, &mut input, len_max).await;
