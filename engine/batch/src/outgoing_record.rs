@@ -86,6 +86,8 @@ fn put_any(
     let headers = if headers.is_empty() { &[0] } else { headers };
     let deltas_len = varint::len(deltas[0]) + varint::len(deltas[1]);
     let body_len = 1 + deltas_len + bytes_len(key) + bytes_len(value) + headers.len();
+    // Otherwise the last byte of a large record would double the buffer.
+    out.reserve(varint::len(body_len as i64) + body_len);
     varint::put(body_len as i64, out);
     out.put_u8(0);
     varint::put(deltas[0], out);

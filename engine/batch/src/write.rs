@@ -1,9 +1,9 @@
 //! Client-side encoding of records as a producer's v2 batch.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 
-use super::encode::{bytes_len, put_bytes};
-use super::{BatchHeader, Codec, Compressor, WireBatch, WireRecord, varint};
+use super::encode::put_bytes;
+use super::{BatchHeader, Codec, Compressor, OutgoingRecord, WireBatch, WireRecord, varint};
 
 /// Encodes `batch` as a v2 batch, compressed with `codec`. Sets the length, CRC, codec bits and
 /// record count; the other header fields are written unchanged.
@@ -12,9 +12,9 @@ use super::{BatchHeader, Codec, Compressor, WireBatch, WireRecord, varint};
 /// When a record's offset is more than 2^31 away from the base offset.
 #[must_use]
 pub fn write(batch: &WireBatch, codec: Codec) -> BytesMut {
-    let mut records = BytesMut::new();
+    let (mut records, mut headers) = (BytesMut::new(), BytesMut::new());
     for record in &batch.records {
-        put_record(record, &batch.header, &mut records);
+        put_record(record, &batch.header, &mut headers, &mut records);
     }
     let header = BatchHeader {
         record_count: batch.records.len() as i32,
@@ -25,28 +25,27 @@ pub fn write(batch: &WireBatch, codec: Codec) -> BytesMut {
     out
 }
 
-fn put_record(record: &WireRecord, header: &BatchHeader, out: &mut BytesMut) {
-    let timestamp_delta = record.timestamp.wrapping_sub(header.base_timestamp);
+/// `headers` is a buffer for reuse.
+fn put_record(
+    record: &WireRecord,
+    header: &BatchHeader,
+    headers: &mut BytesMut,
+    out: &mut BytesMut,
+) {
     let offset_delta = i32::try_from(record.offset - header.base_offset)
         .expect("a record is within 2^31 offsets of its batch");
-    let mut headers = BytesMut::new();
-    varint::put(record.headers.len() as i64, &mut headers);
+    headers.clear();
+    varint::put(record.headers.len() as i64, headers);
     for header in &record.headers {
-        put_bytes(Some(&header.key), &mut headers);
-        put_bytes(header.value.as_deref(), &mut headers);
+        put_bytes(Some(&header.key), headers);
+        put_bytes(header.value.as_deref(), headers);
     }
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
-    let body_len = 1
-        + varint::len(timestamp_delta)
-        + varint::len(offset_delta.into())
-        + bytes_len(key)
-        + bytes_len(value)
-        + headers.len();
-    varint::put(body_len as i64, out);
-    out.put_u8(0);
-    varint::put(timestamp_delta, out);
-    varint::put(offset_delta.into(), out);
-    put_bytes(key, out);
-    put_bytes(value, out);
-    out.put_slice(&headers);
+    let outgoing = OutgoingRecord {
+        timestamp_delta: record.timestamp.wrapping_sub(header.base_timestamp),
+        offset_delta: offset_delta.into(),
+        key: record.key.as_deref(),
+        value: record.value.as_deref(),
+        headers,
+    };
+    outgoing.put(out);
 }

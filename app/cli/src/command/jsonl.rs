@@ -30,6 +30,8 @@ const FIELDS: &[&str] = &[
     "value_base64",
     "headers",
 ];
+const KEY: [&str; 2] = ["key", "key_base64"];
+const VALUE: [&str; 2] = ["value", "value_base64"];
 const HEADER_FIELDS: &[&str] = &["key", "key_base64", "value", "value_base64"];
 
 /// `record` of `topic` as JSON.
@@ -62,7 +64,7 @@ pub fn write(topic: &str, partition: i32, record: &WireRecord) -> Value {
 /// A message that describes why the line is invalid.
 pub fn read(line: &[u8], now_ms: i64) -> Result<(WireRecord, Option<i32>), String> {
     let value: Value = serde_json::from_slice(line).map_err(|error| not_json(&error))?;
-    let Value::Object(fields) = value else {
+    let Value::Object(mut fields) = value else {
         return Err("expected a JSON object".to_owned());
     };
     reject_unknown_fields(FIELDS, &fields, "")?;
@@ -77,17 +79,23 @@ pub fn read(line: &[u8], now_ms: i64) -> Result<(WireRecord, Option<i32>), Strin
             Some(number.ok_or("partition is not a valid partition number")?)
         }
     };
-    let mut record = WireRecord::new(timestamp, take(&fields, "key")?, take(&fields, "value")?);
-    match fields.get("headers") {
+    let mut record = WireRecord::new(
+        timestamp,
+        take(&mut fields, KEY)?,
+        take(&mut fields, VALUE)?,
+    );
+    match fields.get_mut("headers") {
         None | Some(Value::Null) => {}
         Some(Value::Array(headers)) => {
             for header in headers {
-                let header = header.as_object().ok_or("a header is not a JSON object")?;
+                let header = header
+                    .as_object_mut()
+                    .ok_or("a header is not a JSON object")?;
                 reject_unknown_fields(HEADER_FIELDS, header, " of a header")?;
-                let key = take(header, "key")?.ok_or("a header has no key")?;
+                let key = take(header, KEY)?.ok_or("a header has no key")?;
                 record.headers.push(WireHeader {
                     key,
-                    value: take(header, "value")?,
+                    value: take(header, VALUE)?,
                 });
             }
         }
@@ -130,11 +138,15 @@ pub fn put(fields: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
     };
 }
 
-fn take(fields: &Map<String, Value>, name: &str) -> Result<Option<Bytes>, String> {
-    let encoded = format!("{name}_base64");
-    match (fields.get(name), fields.get(&encoded)) {
+/// Takes the bytes from the field `name`, or from its base64 form `encoded`.
+fn take(
+    fields: &mut Map<String, Value>,
+    [name, encoded]: [&str; 2],
+) -> Result<Option<Bytes>, String> {
+    let mut take = |name| fields.get_mut(name).map(Value::take);
+    match (take(name), take(encoded)) {
         (None | Some(Value::Null), None | Some(Value::Null)) => Ok(None),
-        (Some(Value::String(text)), None) => Ok(Some(Bytes::from(text.clone()))),
+        (Some(Value::String(text)), None) => Ok(Some(Bytes::from(text))),
         (None, Some(Value::String(text))) => {
             let bytes = BASE64_STANDARD
                 .decode(text)

@@ -1,24 +1,26 @@
 //! `highwater produce`: writes records from standard input to a topic.
 
 mod input;
+mod rounds;
 mod tally;
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use highwater_client::kafka::{Acks, Client, ClientError, Producer};
-use highwater_protocol_kafka::batch::{Codec, WireRecord};
+use highwater_protocol_kafka::batch::Codec;
 
 use super::Bootstrap;
 use super::aliases::TopicArg;
 use super::failure::Failure;
-use super::lines::{self, Lines};
+use super::lines::Lines;
 use super::output::{self, Output};
 use super::topic::key_value;
 use crate::units;
 use input::Input;
+use rounds::{Batch, Round};
 use tally::{Resume, Tallies};
 
 use crate::command::terminal;
@@ -40,10 +42,6 @@ key_base64 and value_base64. A null value, a tombstone, deletes the key in a com
 Records are acknowledged once they meet the topic's durability setting. During a broker restart,
 batches are retried without creating duplicates. On failure, the error reports how many records
 were acknowledged and the input line to resume from."#;
-
-/// A batch is sent when it reaches either of these limits.
-const BATCH_BYTES: usize = 256 * 1024;
-const BATCH_RECORDS: usize = 10_000;
 
 /// Arguments of `produce`.
 #[derive(Args)]
@@ -139,9 +137,6 @@ pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
         args,
         client: Some(args.bootstrap.connect()?),
         producer: None,
-        lines: lines::read_lines(),
-        held: None,
-        line_no: 0,
         checks_records: true,
         tallies: Tallies::default(),
     };
@@ -172,59 +167,9 @@ struct Session<'a> {
     /// Moved into the producer at the first record, so that empty input creates no topic.
     client: Option<Client>,
     producer: Option<Producer>,
-    lines: Lines,
-    /// A line that did not fit into the last round.
-    held: Option<io::Result<Vec<u8>>>,
-    /// Lines read so far.
-    line_no: u64,
     /// False after the first warning, and once the topic is known not to be for MQTT messages.
     checks_records: bool,
     tallies: Tallies,
-}
-
-/// Lines that are sent together.
-#[derive(Default)]
-struct Round {
-    batches: BTreeMap<i32, Batch>,
-    /// The error for the line that follows this round, if it is invalid.
-    bad: Option<Failure>,
-}
-
-/// The records of a round that go to one partition.
-#[derive(Default)]
-struct Batch {
-    records: Vec<WireRecord>,
-    /// The input line number of each record.
-    lines: Vec<u64>,
-    /// How many of the first records are acknowledged.
-    written_count: usize,
-    /// The most records that are sent together, once the broker has found more too large.
-    part_count_max: Option<usize>,
-    /// Whether the next records may have been written, although they have failed.
-    is_outcome_unknown: bool,
-}
-
-impl Batch {
-    fn next_part(&self) -> &[WireRecord] {
-        let rest = &self.records[self.written_count..];
-        &rest[..rest.len().min(self.part_count_max.unwrap_or(usize::MAX))]
-    }
-}
-
-impl Round {
-    /// Where the input continues after a batch has failed.
-    fn resume(&self) -> Resume {
-        let batches = self.batches.values();
-        let firsts = (batches.clone()).filter_map(|batch| batch.lines.get(batch.written_count));
-        let line = *firsts.min().expect("a failed batch has a record");
-        let written = (batches.clone()).flat_map(|batch| &batch.lines[..batch.written_count]);
-        let unknown = batches.filter(|batch| batch.is_outcome_unknown);
-        Resume {
-            line,
-            ahead: written.filter(|other| **other > line).count() as u64,
-            unknown: unknown.map(|batch| batch.next_part().len() as u64).sum(),
-        }
-    }
 }
 
 /// A run that failed before the end of the input.
@@ -235,61 +180,15 @@ struct Stopped {
 
 impl Session<'_> {
     fn send_all(&mut self) -> Result<(), Stopped> {
-        // Each round takes the lines that are already read, so a line typed at a terminal is sent
-        // at once.
-        let mut round_no = 0;
-        while let Some(line) = self.held.take().or_else(|| self.lines.next()) {
-            let round = self.collect(line, round_no)?;
+        let mut lines = Lines::of_stdin();
+        let Some(first) = lines.next() else {
+            return Ok(());
+        };
+        let format = self.args.format(self.producer()?.partition_count());
+        for round in rounds::collect_ahead(format, first, lines) {
             self.send(round)?;
-            round_no += 1;
         }
         Ok(())
-    }
-
-    /// Collects `first` and the lines that are already read, up to a full batch or a bad line.
-    fn collect(&mut self, first: io::Result<Vec<u8>>, round_no: usize) -> Result<Round, Stopped> {
-        let partition_count = self.producer()?.partition_count();
-        let mut round = Round::default();
-        let (mut bytes, mut count, mut next) = (0, 0, Some(first));
-        while let Some(line) = next.take() {
-            if count > 0
-                && line
-                    .as_ref()
-                    .is_ok_and(|line| bytes + line.len() > BATCH_BYTES)
-            {
-                self.held = Some(line);
-                break;
-            }
-            self.line_no += 1;
-            let line_no = self.line_no;
-            let line = match line {
-                Ok(line) => line,
-                Err(error) => {
-                    round.bad = Some(error.into());
-                    break;
-                }
-            };
-            bytes += line.len();
-            count += 1;
-            let (record, named) = match self.args.record(&line) {
-                Ok(read) => read,
-                Err(why) => {
-                    let message = format!("line {line_no} of the input: {why}");
-                    round.bad = Some(Failure::failed(message));
-                    break;
-                }
-            };
-            let partition = self
-                .args
-                .partition_of(&record, named, partition_count, round_no);
-            let batch = round.batches.entry(partition).or_default();
-            batch.records.push(record);
-            batch.lines.push(line_no);
-            if bytes < BATCH_BYTES && count < BATCH_RECORDS {
-                next = self.lines.try_next();
-            }
-        }
-        Ok(round)
     }
 
     /// Returns the producer, creating it on first use: creating it may auto-create the topic.
@@ -387,10 +286,10 @@ impl Session<'_> {
         self.check(&round.batches)?;
         match round.bad {
             None => Ok(()),
-            Some(failure) => Err(Stopped {
+            Some((line, failure)) => Err(Stopped {
                 failure,
                 resume: Resume {
-                    line: self.line_no,
+                    line,
                     ahead: 0,
                     unknown: 0,
                 },
@@ -408,24 +307,4 @@ fn warn_created(topic: &str, partitions: usize) {
          `highwater topic delete {topic}`.",
         output::count(partitions as u64, "partition")
     );
-}
-
-impl ProduceArgs {
-    /// The partition for `record`. Records without a key go to the next partition in each round.
-    fn partition_of(
-        &self,
-        record: &WireRecord,
-        named: Option<i32>,
-        partitions: usize,
-        round_no: usize,
-    ) -> i32 {
-        let named = named.filter(|_| self.same_partition);
-        if let Some(partition) = self.partition.or(named) {
-            return partition;
-        }
-        match &record.key {
-            Some(key) => highwater_record::partition_for_key(key, partitions).cast_signed(),
-            None => i32::try_from(round_no % partitions).expect("a partition number"),
-        }
-    }
 }

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use clap::ValueEnum;
 use highwater_protocol_kafka::batch::{WireHeader, WireRecord};
+use highwater_record::partition_for_key;
 
 use super::super::jsonl;
 use super::ProduceArgs;
@@ -18,43 +19,69 @@ pub(super) enum Input {
     Jsonl,
 }
 
+/// How lines become records, and which partitions those go to.
+pub(super) struct Format {
+    input: Input,
+    key: Option<Bytes>,
+    key_separator: Option<String>,
+    headers: Vec<WireHeader>,
+    partition: Option<i32>,
+    same_partition: bool,
+    partition_count: usize,
+}
+
 impl ProduceArgs {
-    /// Parses `line` into a record and, if the line has one, a partition.
+    /// The format for a topic with `partition_count` partitions.
+    pub(super) fn format(&self, partition_count: usize) -> Format {
+        let header = |(name, value): &(String, String)| WireHeader {
+            key: name.clone().into(),
+            value: Some(value.clone().into()),
+        };
+        Format {
+            input: self.input,
+            key: self.key.clone().map(Bytes::from),
+            key_separator: self.key_separator.clone().filter(|text| !text.is_empty()),
+            headers: self.headers.iter().map(header).collect(),
+            partition: self.partition,
+            same_partition: self.same_partition,
+            partition_count,
+        }
+    }
+}
+
+impl Format {
+    /// Parses `line` into a record and its partition. Records without a key go to the next partition in
+    /// each round.
     ///
     /// # Errors
     /// A message that describes why the line is invalid.
-    pub(super) fn record(&self, line: &[u8]) -> Result<(WireRecord, Option<i32>), String> {
-        let (mut record, partition) = match self.input {
-            Input::Jsonl => jsonl::read(line, now_ms())
+    pub(super) fn record(&self, line: Bytes, round_no: usize) -> Result<(WireRecord, i32), String> {
+        let (mut record, named) = match self.input {
+            Input::Jsonl => jsonl::read(&line, now_ms())
                 .map_err(|why| format!("{why}\n{}", jsonl::EXAMPLE_LINE))?,
             Input::Lines => (self.plain(line)?, None),
         };
-        if let Some(key) = &self.key {
-            record.key = Some(Bytes::from(key.clone()));
+        if self.key.is_some() {
+            record.key.clone_from(&self.key);
         }
-        for (name, value) in &self.headers {
-            let (key, value) = (Bytes::from(name.clone()), Some(Bytes::from(value.clone())));
-            record.headers.push(WireHeader { key, value });
-        }
+        record.headers.extend_from_slice(&self.headers);
+        let chosen = self.partition.or(named.filter(|_| self.same_partition));
+        let partition = chosen.unwrap_or_else(|| match &record.key {
+            Some(key) => partition_for_key(key, self.partition_count).cast_signed(),
+            None => i32::try_from(round_no % self.partition_count).expect("a partition number"),
+        });
         Ok((record, partition))
     }
 
-    fn plain(&self, line: &[u8]) -> Result<WireRecord, String> {
-        let Some(separator) = self.key_separator.as_ref().filter(|text| !text.is_empty()) else {
-            return Ok(WireRecord::new(
-                now_ms(),
-                None,
-                Some(Bytes::copy_from_slice(line)),
-            ));
+    fn plain(&self, mut line: Bytes) -> Result<WireRecord, String> {
+        let Some(separator) = &self.key_separator else {
+            return Ok(WireRecord::new(now_ms(), None, Some(line)));
         };
-        let at = line
-            .windows(separator.len())
-            .position(|part| part == separator.as_bytes());
-        let at =
-            at.ok_or_else(|| format!("missing separator {separator:?} between key and value"))?;
-        let (key, value) = (&line[..at], &line[at + separator.len()..]);
-        let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-        Ok(WireRecord::new(now_ms(), Some(key), Some(value)))
+        let at = memchr::memmem::find(&line, separator.as_bytes())
+            .ok_or_else(|| format!("missing separator {separator:?} between key and value"))?;
+        let value = line.split_off(at + separator.len());
+        line.truncate(at);
+        Ok(WireRecord::new(now_ms(), Some(line), Some(value)))
     }
 }
 
