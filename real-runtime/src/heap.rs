@@ -20,6 +20,25 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// entries within the same time, and they would otherwise stay resident.
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
+/// Below this `memory.limit`, freed large blocks would be a noticeable part of it.
+const SMALL_LIMIT_BYTES: usize = 2 << 30;
+/// Blocks for ordinary requests and responses stay in the heap, where they are reused without page faults.
+const HEAP_BLOCK_BYTES_MAX: usize = 2 << 20;
+
+/// Makes freed large blocks return to the operating system at once, if `memory_limit` is small. By
+/// default, glibc keeps those of up to 32 MiB in the arena of each thread. Call it once per process.
+pub fn fit_to_limit(memory_limit: usize) {
+    if memory_limit < SMALL_LIMIT_BYTES {
+        crate::os::map_blocks_above(HEAP_BLOCK_BYTES_MAX);
+    }
+}
+
+/// Keeps freed blocks of a few megabytes in the heap, for a command that converts one after the other.
+/// Mapping each anew would take a tenth of its time.
+pub fn fit_to_conversion() {
+    crate::os::map_blocks_above(4 * HEAP_BLOCK_BYTES_MAX);
+}
+
 /// Starts a thread that trims the heap after each burst of work. Call it once per process.
 pub fn trim_in_background() {
     let builder = thread::Builder::new().name("highwater-trim".to_owned());

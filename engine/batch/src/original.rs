@@ -110,3 +110,15 @@ pub fn timestamps(wire: &[u8], len_max: usize) -> Option<Vec<(Offset, i64)>> {
     }
     Some(found)
 }
+
+/// Whether `records`, the decompressed part of a v2 batch, has at least one record, and all have their
+/// shortest encoding.
+#[must_use]
+pub fn are_canonical(mut records: &[u8]) -> bool {
+    while RawRecord::take(&mut records).is_some_and(|record| record.is_canonical) {
+        if records.is_empty() {
+            return true;
+        }
+    }
+    false
+}

@@ -68,10 +68,10 @@ pub use offline::{
     SegmentReader, Side, Tail, diff, dump, stored_crc_seed, stored_partition, verify,
 };
 pub use packed::{
-    BatchCodec, BatchSelector, BlockCache, BlockCodec, BlockEncoder, BlockRead, EncodedBatch,
-    EncodedLimits, PackStep, PackedSegment, SegmentFile, SegmentPacker, compress_batches,
-    compressed_batches, corrupt_blocks_len, decompress_batches, is_encoded, is_packed,
-    unpack_intact_prefix,
+    BLOCK_COPIES, BatchCodec, BatchSelector, BlockCache, BlockCodec, BlockEncoder, BlockRead,
+    EncodedBatch, EncodedLimits, PackStep, PackedSegment, SegmentFile, SegmentPacker,
+    compress_batches, compressed_batches, corrupt_blocks_len, decompress_batches, is_encoded,
+    is_packed, unpack_intact_prefix,
 };
 pub use producer_state::{
     AbortedTransaction, BatchEntry, ProducerEntry, ProducerRejection, ProducerState, RejectedBatch,

@@ -3,8 +3,8 @@
 
 use highwater_batch::Codec;
 use highwater_log::{
-    BatchCodec, CleanError, EncodedBatch, EncodedLimits, PackStep, ReadError, SegmentCompression,
-    SegmentPacker,
+    BLOCK_COPIES, BatchCodec, CleanError, EncodedBatch, EncodedLimits, PackStep, ReadError,
+    SegmentCompression, SegmentPacker,
 };
 use highwater_metadata::settings::{Compression, TopicSettings};
 use highwater_runtime::Pool;
@@ -205,7 +205,10 @@ impl Partition {
         &self,
         mut packer: SegmentPacker,
     ) -> Result<Option<SegmentPacker>, CleanError> {
+        let memory = self.lock().config.log.packing.blocks.account().clone();
         loop {
+            let (runtime, len) = (&self.runtime, packer.next_step_len());
+            let _permit = memory.admit_batch(runtime, None, len, BLOCK_COPIES).await;
             let originals = (self.lock().tail).peek(packer.next_offset(), ORIGINALS_BYTES_MAX);
             packer.set_originals(originals);
             let step;

@@ -26,7 +26,7 @@ const PREFIX_BYTES: usize = 20;
 /// [`Corrupt`] if a batch is corrupt or incomplete.
 pub fn to_columns(batches: &[u8], at: Position, seed: CrcSeed) -> Result<Vec<u8>, Corrupt> {
     let [mut heads, mut timestamps, mut lengths, mut protocol] = [const { Vec::new() }; 4];
-    let mut bodies = Vec::with_capacity(batches.len());
+    let mut bodies = Vec::with_capacity(PREFIX_BYTES + batches.len());
     let (mut rest, mut offset, mut timestamp) = (batches, 0_u64, 0_i64);
     while !rest.is_empty() {
         let at = Position(at.0 + (batches.len() - rest.len()) as u64);
@@ -57,16 +57,17 @@ pub fn to_columns(batches: &[u8], at: Position, seed: CrcSeed) -> Result<Vec<u8>
         rest = &rest[batch.bytes.len()..];
     }
     let columns = [heads, timestamps, lengths, protocol];
-    let mut out = Vec::with_capacity(PREFIX_BYTES + batches.len());
-    out.extend_from_slice(&seed.0.to_be_bytes());
+    let mut front = Vec::from(seed.0.to_be_bytes());
     for column in &columns {
         let len = u32::try_from(column.len()).expect("a segment is below 4 GiB");
-        out.extend_from_slice(&len.to_be_bytes());
+        front.extend_from_slice(&len.to_be_bytes());
     }
-    for column in columns.iter().chain([&bodies]) {
-        out.extend_from_slice(column);
+    for column in &columns {
+        front.extend_from_slice(column);
     }
-    Ok(out)
+    // In place, so that a large record is not held twice.
+    bodies.splice(..0, front);
+    Ok(bodies)
 }
 
 /// Restores the `len` bytes that [`to_columns`] was given. Returns `None` if `columns` is malformed

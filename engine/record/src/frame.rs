@@ -139,6 +139,20 @@ impl<'a> FrameView<'a> {
         Self::decode_with(input, at, None, false)
     }
 
+    /// Copies `bytes`, from which this frame was decoded, with only the first `len` bytes of the value.
+    /// The copy can be decoded, but not verified.
+    #[must_use]
+    pub fn copy_with_short_value(&self, bytes: &[u8], len: usize) -> Box<[u8]> {
+        let cut_len = self.value.map_or(0, <[u8]>::len).saturating_sub(len);
+        let mut copy = Box::<[u8]>::from(&bytes[..self.frame_len - cut_len]);
+        if cut_len > 0 {
+            let (total_len, data_at) = (copy.len() - FIXED_BYTES, copy.len() - len);
+            copy[at::TOTAL_LEN..][..4].copy_from_slice(&(total_len as u32).to_be_bytes());
+            copy[data_at - 4..data_at].copy_from_slice(&(len as u32).to_be_bytes());
+        }
+        copy
+    }
+
     /// Like [`FrameView::decode`], but verifies the frame CRC if `expected` is given, and the data
     /// CRC if `verify_data` is set.
     #[inline(always)]

@@ -96,9 +96,15 @@ impl Originals {
 }
 
 impl BulkLog {
-    /// Offers the source's form of a batch that is about to be appended, so that it is not compressed
-    /// again. It is used only if it has the records of the frames.
+    /// Offers the batch from which the next frames are made, so that it is not compressed again. See
+    /// [`SegmentPacker::set_sources`] for what it must be.
     pub fn add_original(&mut self, batch: EncodedBatch) {
+        let end = self.originals.batches.last().map(|last| last.end_offset);
+        assert!(
+            end <= Some(batch.base_offset),
+            "{end:?} is past {}",
+            batch.base_offset
+        );
         self.originals.len += batch.wire.len();
         self.originals.batches.push(batch);
     }
@@ -389,7 +395,7 @@ impl BulkLoader {
         mut packer: SegmentPacker,
     ) -> Result<(), CleanError> {
         let log = &mut bulk.log;
-        packer.set_originals(bulk.originals.batches.clone());
+        packer.set_sources(bulk.originals.batches.clone());
         loop {
             let step = packer.step().map_err(CleanError::Read)?;
             if step == PackStep::Declined {

@@ -87,6 +87,7 @@ kinds! {
         RequestStarts "request_start_bytes" "First bytes of requests and MQTT packets",
         Requests "request_bytes" "Requests and MQTT packets",
         LargeRequest "large_request_work_bytes" "Handling of large requests",
+        LargeBatches "large_batch_bytes" "Copies of large batches",
         FetchResponses "fetch_response_bytes" "Unread Fetch responses",
         Responses "response_bytes" "Other unread responses",
         Forwarded "forwarded_bytes" "Forwarded Produce requests",

@@ -73,6 +73,9 @@ pub(crate) fn prefer_huge_pages(_: &MmapRaw) {}
 
 pub(crate) fn trim_heap() {}
 
+/// The system's allocator has no such setting.
+pub(crate) fn map_blocks_above(_bytes: usize) {}
+
 /// Unknown, so a broker recovers from a kill as it does from a power loss.
 pub(crate) fn boot_id() -> Option<u64> {
     None

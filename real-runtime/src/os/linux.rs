@@ -139,6 +139,20 @@ pub(crate) fn trim_heap() {
     }
 }
 
+/// Gives each allocation above `bytes` a mapping of its own. Source: mallopt(3).
+pub(crate) fn map_blocks_above(bytes: usize) {
+    let bytes = libc::c_int::try_from(bytes).expect("glibc accepts up to 32 MiB");
+    #[cfg(target_env = "gnu")]
+    // SAFETY: `mallopt` takes the allocator's lock, and only sets a parameter.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, bytes);
+        // The first call has also ended the adjustment of this threshold to twice that one.
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 2 * bytes);
+    }
+    #[cfg(not(target_env = "gnu"))]
+    let _ = bytes;
+}
+
 /// The first 64 of the 128 random bits that identify this boot. Source: random(4).
 pub(crate) fn boot_id() -> Option<u64> {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;

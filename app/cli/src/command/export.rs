@@ -68,6 +68,7 @@ pub struct ExportArgs {
 /// # Errors
 /// See [`Failure`]. Nothing was exported.
 pub fn run(args: &ExportArgs) -> Result<(), Failure> {
+    highwater_real_runtime::heap::fit_to_conversion();
     interrupt::catch()?;
     let settings = Sources::read_checked(args.config.as_deref(), &args.c)
         .map_err(Failure::usage)?

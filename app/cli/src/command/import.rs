@@ -75,6 +75,7 @@ enum Output {
 }
 
 pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
+    highwater_real_runtime::heap::fit_to_conversion();
     let data_dir = args.data_dir.as_deref();
     if let Some(config) = &args.mosquitto {
         return mosquitto::run(config, data_dir, args.salvage, &args.for_mosquitto);

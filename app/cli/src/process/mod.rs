@@ -18,6 +18,9 @@ use highwater_metadata::StaticSettings;
 use highwater_node::{LocalCluster, NodeConfig, NodeError, ReloadTrigger, Startup, on_event_loop};
 use highwater_real_runtime::resources;
 
+use highwater_metadata::settings::Layers;
+use highwater_real_runtime::heap;
+
 use crate::command::failure::Failure;
 use log::LogFormat;
 use ready::ReadyFile;
@@ -71,7 +74,9 @@ pub fn run(options: Options) -> Result<(), Failure> {
     signals::install_sigbus_handler();
     signals::ignore_sigxfsz();
     signals::ignore_sighup();
-    highwater_real_runtime::heap::trim_in_background();
+    let memory = Layers::of_statics(&options.settings).memory_settings();
+    heap::fit_to_limit(memory.budget.limit);
+    heap::trim_in_background();
     let config = NodeConfig {
         settings: options.settings,
         ephemeral: options.ephemeral,

@@ -92,7 +92,8 @@ fn original_of(batch: &Batch<'_>) -> Option<EncodedBatch> {
     let qualifies = batch.magic == 2
         && batch.codec != Codec::None
         && batch.timestamp_type() == TimestampType::Create
-        && original::has_portable_framing(batch.raw, batch.codec, batch.payload.len());
+        && original::has_portable_framing(batch.raw, batch.codec, batch.payload.len())
+        && original::are_canonical(batch.payload);
     qualifies.then(|| EncodedBatch {
         base_offset: batch.base_offset(),
         end_offset: batch.last_offset().plus(1),

@@ -56,6 +56,18 @@ impl SegmentReader {
         self.next >= self.segment.end
     }
 
+    /// The most bytes that the next read holds.
+    pub(crate) fn next_read_len(&self) -> usize {
+        self.wanted
+    }
+
+    /// Frees the batches that were returned, if one was larger than a chunk.
+    pub(crate) fn release_large_buffer(&mut self) {
+        if self.buffer.len() > CHUNK_BYTES.get() {
+            self.buffer = self.buffer.split_off(std::mem::take(&mut self.consumed));
+        }
+    }
+
     /// Reads a chunk and calls `visit` for each whole batch in it, of which only the first frame is
     /// verified. The reader must not be used after an error.
     pub(crate) fn read<'a>(

@@ -34,32 +34,49 @@ impl LocalLog {
         PackingPolicy { local: self }
     }
 
-    /// Estimates from its first batches how the active segment's batches arrived, after a restart. If
-    /// consumers get them compressed, the packer writes the partial file again.
-    pub(crate) fn estimate_active_compression(&mut self) {
-        let last = self.segments.active();
+    /// Estimates from their first batches how the newest plain segments' batches arrived, after a restart.
+    /// If consumers get them compressed, the packer writes the partial files again.
+    pub(crate) fn estimate_compression(&mut self) {
+        let active = self.segments.active();
         // A smaller segment would get no partial file, and later appends soon outweigh it.
-        if last.len < EXTEND_BYTES_MIN.get() {
-            return;
+        if active.len >= EXTEND_BYTES_MIN.get() {
+            let (began_compressed, is_encoded) = self.probe(active);
+            self.active.began_compressed = began_compressed;
+            let active = self.segments.active_mut();
+            active.partial.wanted_len = if is_encoded { active.len } else { 0 };
+            if !is_encoded {
+                return;
+            }
         }
-        let Ok(file) = last.healthy_file() else {
-            return;
+        // The search ends at the first segment that does not await packing, so an uncompressed log costs
+        // one read.
+        for at in (0..self.segments.len() - 1).rev() {
+            let segment = &self.segments[at];
+            if !self.packing().is_packed_by_settings(segment) || !self.probe(segment).1 {
+                return;
+            }
+            let segment = &mut self.segments.sealed_mut()[at];
+            segment.partial.wanted_len = segment.len;
+        }
+    }
+
+    /// Whether the first batch of `segment` arrived compressed, and whether a block would hold one of
+    /// its first batches encoded.
+    fn probe(&self, segment: &Segment) -> (bool, bool) {
+        let Ok(file) = segment.healthy_file() else {
+            return (false, false);
         };
-        let mut scanner = BatchScanner::new(&file, FIRST_BATCH_AT, last.len, self.dir.crc_seed);
+        let mut scanner = BatchScanner::new(&file, FIRST_BATCH_AT, segment.len, self.dir.crc_seed);
         let mut batches = std::iter::from_fn(|| Some(scanner.next().ok()??.1.facts)).peekable();
         let is_compressed = |first: &BatchFacts| first.attributes & BatchFacts::CODEC != 0;
-        self.active.began_compressed = batches.peek().is_some_and(is_compressed);
+        let began_compressed = batches.peek().is_some_and(is_compressed);
         let codec = self.config.packing.batch_codec;
         // A producer's first batches are often small.
-        let count = if self.active.began_compressed {
-            PROBED_BATCHES
-        } else {
-            1
-        };
-        if batches.take(count).any(|facts| codec.of(&facts).is_some()) {
-            let last = self.segments.active_mut();
-            last.partial.wanted_len = last.len;
-        }
+        let mut probed = batches.take(if began_compressed { PROBED_BATCHES } else { 1 });
+        (
+            began_compressed,
+            probed.any(|facts| codec.of(&facts).is_some()),
+        )
     }
 }
 

@@ -103,7 +103,7 @@ impl Log {
             log.compaction.state.basis = Some(log.epochs.epoch_end_at(log.compaction.state.end()));
         }
         log.restore_log_start(&mut recovery);
-        log.local.estimate_active_compression();
+        log.local.estimate_compression();
         for segment in log.local.segments.sealed_mut() {
             segment.cache_mut().file = None;
         }

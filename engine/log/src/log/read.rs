@@ -172,6 +172,10 @@ impl Segment {
     fn end_of_read(&self, first: &LocatedBatch, limit: Offset, max_bytes: usize) -> BatchBoundary {
         let target = first.at.saturating_add(max_bytes as u64);
         let mut fits = BatchBoundary::after(first.at, &first.head);
+        // The next header may be in another packed block.
+        if fits.position >= target {
+            return fits;
+        }
         let limit_delta = delta(limit, self.start);
         let entry = self
             .cache()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_runtime::{Gauge, LruCache};
+use highwater_runtime::{Gauge, LruCache, MemoryAccount};
 
 /// Identifies one block of a packed file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,19 +16,29 @@ pub(super) struct BlockKey {
 
 /// A bounded cache of unpacked blocks. Clones share it, and only they are equal.
 #[derive(Clone, Debug)]
-pub struct BlockCache(Arc<LruCache<BlockKey, Bytes>>);
+pub struct BlockCache(Arc<LruCache<BlockKey, Bytes>>, MemoryAccount);
 
 impl BlockCache {
     /// Creates a cache of `bytes_max` bytes. It keeps the newest block even if that is larger.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
-        Self(Arc::new(LruCache::new(bytes_max)))
+        Self::with_gauge(bytes_max, Gauge::default())
     }
 
     /// Like [`BlockCache::new`], and shows its size in `gauge`.
     #[must_use]
     pub fn with_gauge(bytes_max: usize, gauge: Gauge) -> Self {
-        Self(Arc::new(LruCache::new(bytes_max).with_gauge(gauge)))
+        let account = gauge.account().clone();
+        Self(
+            Arc::new(LruCache::new(bytes_max).with_gauge(gauge)),
+            account,
+        )
+    }
+
+    /// The account from which packing and unpacking take the memory for large batches.
+    #[must_use]
+    pub fn account(&self) -> &MemoryAccount {
+        &self.1
     }
 
     /// Drops the blocks that were not used since the last call.

@@ -7,7 +7,7 @@ use highwater_batch::{BatchHeader, Codec, Compressor, Scratch, encode};
 use highwater_record::{
     BatchFacts, BatchKind, BatchOutline, Corrupt, CorruptReason, CrcSeed, StoredBatch,
 };
-use highwater_types::{Knob, Offset, Position};
+use highwater_types::{Knob, Offset, Position, strict_checks};
 
 use super::encoded_block::{EncodedBlock, Item};
 use super::{BlockCodec, EncodedBatch, compress_batches};
@@ -63,6 +63,15 @@ pub struct BlockEncoder {
     /// Committed batches that are compressed already, in the order of their offsets. They are used instead
     /// of compressing again.
     pub originals: Vec<EncodedBatch>,
+    /// Whether the frames were made from `originals`, whose records are canonical and have their own
+    /// timestamps. A block of those alone is then not decompressed for the comparison.
+    pub(super) frames_are_from_originals: bool,
+}
+
+/// An encoded block before it is verified.
+struct Candidate {
+    block: Vec<u8>,
+    has_only_originals: bool,
 }
 
 impl BlockEncoder {
@@ -76,13 +85,14 @@ impl BlockEncoder {
             compressors: BTreeMap::new(),
             scratch: Scratch::new(),
             originals: Vec::new(),
+            frames_are_from_originals: false,
         }
     }
 
     /// Verifies and compresses complete stored batches, for [`super::decompress_batches`]. `at` is their
     /// position, for errors. Takes milliseconds per MiB.
     ///
-    /// An encoded block is returned only after it has been unpacked and compared.
+    /// An encoded block is returned only if it is known to unpack to `batches`.
     ///
     /// # Errors
     /// [`Corrupt`] if a batch is corrupt or incomplete.
@@ -101,15 +111,39 @@ impl BlockEncoder {
     }
 
     fn try_verified(&mut self, batches: &[u8]) -> Option<Vec<u8>> {
-        let block = self.try_encoded(batches)?;
-        let restored = EncodedBlock::parse(&block, batches.len())?.restore(&mut self.scratch)?;
+        let candidate = self.try_encoded(batches)?;
+        let block = candidate.block;
+        if self.frames_are_from_originals && candidate.has_only_originals {
+            // The frames were read back from their file.
+            self.verify_frames(batches)?;
+            let is_same = !strict_checks::are_enabled() || self.restores(&block, batches);
+            assert!(is_same, "an original does not restore its frames");
+            return Some(block);
+        }
         // The restored frames have new CRCs, so the comparison also verifies the stored ones.
-        (restored.batches == batches).then_some(block)
+        self.restores(&block, batches).then_some(block)
+    }
+
+    fn restores(&mut self, block: &[u8], batches: &[u8]) -> bool {
+        let block = EncodedBlock::parse(block, batches.len());
+        let restored = block.and_then(|block| block.restore(&mut self.scratch));
+        self.scratch.shrink();
+        restored.is_some_and(|restored| restored.batches == batches)
+    }
+
+    fn verify_frames(&self, mut batches: &[u8]) -> Option<()> {
+        while !batches.is_empty() {
+            let batch = StoredBatch::parse(batches, Position(0), self.seed).ok()??;
+            batch.verify().ok()?;
+            batches = &batches[batch.bytes.len()..];
+        }
+        Some(())
     }
 
     /// Returns `None` if no batch qualifies, or one is found to be corrupt.
-    fn try_encoded(&mut self, batches: &[u8]) -> Option<Vec<u8>> {
+    fn try_encoded(&mut self, batches: &[u8]) -> Option<Candidate> {
         let (mut rest, mut others, mut preceding_len) = (batches, Vec::new(), 0);
+        let mut has_only_originals = true;
         let mut items = BytesMut::new();
         while self.batch_codec != BatchCodec::None && !rest.is_empty() {
             let batch = StoredBatch::parse(rest, Position(0), self.seed).ok()??;
@@ -119,6 +153,7 @@ impl BlockEncoder {
                 && u8::try_from(outline.facts.len()).is_ok()
             {
                 let preceding_len = std::mem::take(&mut preceding_len);
+                has_only_originals &= self.original_of(&batch, codec.0).is_some();
                 self.put_items(&batch, preceding_len, outline, codec, &mut items)
                     .ok()?;
             } else {
@@ -132,7 +167,10 @@ impl BlockEncoder {
             _ => compress_batches(&others.concat(), Position(0), self.seed, self.column_codec)
                 .ok()?,
         };
-        Some(EncodedBlock::encode(batches, self.seed, &columns, &items))
+        Some(Candidate {
+            block: EncodedBlock::encode(batches, self.seed, &columns, &items),
+            has_only_originals: has_only_originals && others.is_empty(),
+        })
     }
 
     fn put_items(

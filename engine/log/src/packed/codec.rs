@@ -51,11 +51,13 @@ pub fn compress_batches(
         }
     };
     let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("a segment is below 4 GiB");
+    let columns_len = len(&columns);
+    drop(columns);
     let mut out = Vec::with_capacity(13 + compressed.len());
     out.put_u8(id);
     out.put_u32(len(batches));
     out.put_u32(crc32c(batches));
-    out.put_u32(len(&columns));
+    out.put_u32(columns_len);
     out.put_slice(&compressed);
     Ok(out)
 }

@@ -35,3 +35,6 @@ pub(crate) use packer::{CODEC, Goal, PROBED_BATCHES, PackInput, SUFFIX};
 pub use packer::{PackStep, PackedSegment, SegmentPacker};
 pub(crate) use partial::PartialState;
 pub use segment_file::SegmentFile;
+
+/// Packing or unpacking a block holds its batches, their columns or records, and the block itself.
+pub const BLOCK_COPIES: usize = 3;

@@ -11,7 +11,7 @@ use highwater_types::{Offset, Position, plant};
 
 use super::block_cache::BlockKey;
 use super::format::{PREAMBLE_BYTES, StoredBlock, decode_preamble, read};
-use super::{BlockCache, BlockRead, Table};
+use super::{BLOCK_COPIES, BlockCache, BlockRead, Table};
 use crate::Prefetch;
 use crate::segment::FIRST_BATCH_AT;
 
@@ -196,6 +196,12 @@ impl PackedFile {
         {
             let _ = load.await;
         }
+        let lens = blocks
+            .iter()
+            .map(|index| table.blocks[*index].entry.plain_len);
+        let largest = lens.max().unwrap_or(0) as usize;
+        let account = self.cache.account();
+        let _permit = account.admit_batch(&rt, None, largest, BLOCK_COPIES).await;
         let start = |index| {
             let (this, table) = (Arc::clone(&self), Arc::clone(&table));
             rt.compute(move || drop(this.block(&table, index)))
@@ -214,9 +220,17 @@ impl PackedFile {
         let Some(block) = table.blocks.get(first) else {
             return Vec::new();
         };
-        // The batch is somewhere in this block, and the read probes the header after its last one.
-        let (plain, probe) = (block.entry.plain(), 8 * BatchHead::PROBE_BYTES as u64);
-        let end = (plain.end + probe).saturating_add(max_bytes as u64);
+        // The batch is somewhere in this block, and the read probes the header after its last one. For a
+        // short read, unpacking the next block too would double the cost, so the position is estimated.
+        let (entry, probe) = (&block.entry, 8 * BatchHead::PROBE_BYTES as u64);
+        let (plain, plain_len) = (entry.plain(), u64::from(entry.plain_len));
+        let skipped = from.0.saturating_sub(entry.base.0);
+        let start = if (max_bytes as u64) < plain_len {
+            plain.start + plain_len.saturating_mul(skipped) / entry.end.since(entry.base).max(1)
+        } else {
+            plain.end
+        };
+        let end = (start + probe).saturating_add(max_bytes as u64);
         let blocks = table.overlapping(plain.start..end);
         let is_missing = |index: &usize| self.cache.get(self.cache_key(*index)).is_none();
         blocks.filter(is_missing).collect()

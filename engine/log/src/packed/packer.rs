@@ -156,9 +156,22 @@ impl SegmentPacker {
         self.output.end().map_or(self.id.start, |end| end.offset)
     }
 
+    /// The most bytes that the next step reads. It holds them [`super::BLOCK_COPIES`] times.
+    #[must_use]
+    pub fn next_step_len(&self) -> usize {
+        self.reader.next_read_len()
+    }
+
     /// Sets [`BlockEncoder::originals`] for the next step.
     pub fn set_originals(&mut self, originals: Vec<EncodedBatch>) {
         self.encoder.originals = originals;
+    }
+
+    /// Like [`SegmentPacker::set_originals`], for the batches from which the frames were made. Their
+    /// records must be canonical, and have their own timestamps.
+    pub fn set_sources(&mut self, sources: Vec<EncodedBatch>) {
+        self.encoder.originals = sources;
+        self.encoder.frames_are_from_originals = true;
     }
 
     /// Reads, verifies and compresses about 1 MiB. Takes about 10 ms and may wait for the disk, so
@@ -236,8 +249,9 @@ impl SegmentPacker {
             batches.extend_from_slice(batch.bytes);
             Ok(())
         })?;
+        self.reader.release_large_buffer();
         let is_at_goal = is_at_limit || self.reader.is_done();
-        if is_at_goal {
+        if is_at_goal || batches.len() >= self.block_bytes {
             blocks.extend(
                 extent
                     .take()
@@ -245,7 +259,7 @@ impl SegmentPacker {
             );
         }
         for (extent, batches) in blocks {
-            self.add_block(extent, &batches)?;
+            self.add_block(extent, batches)?;
         }
         Ok(is_at_goal)
     }
@@ -372,9 +386,9 @@ impl SegmentPacker {
         }
     }
 
-    fn add_block(&mut self, extent: BlockExtent, batches: &[u8]) -> Result<(), ReadError> {
+    fn add_block(&mut self, extent: BlockExtent, batches: Vec<u8>) -> Result<(), ReadError> {
         let at = self.output.blocks.table.lock().plain_end();
-        let block = self.encoder.encode(batches, Position(at));
+        let block = self.encoder.encode(&batches, Position(at));
         let block = block.map_err(|corrupt| self.corrupt(corrupt))?;
         let to_u32 = |number: u64| u32::try_from(number).expect("a segment is below 4 GiB");
         let entry = BlockEntry {
@@ -387,16 +401,17 @@ impl SegmentPacker {
             end: extent.end,
             max_timestamp: extent.max_timestamp,
         };
-        let stored = [entry.encode(), block].concat();
+        let (start, plain_crc) = (self.pending.len(), crc::crc32c(&batches));
+        drop(batches);
+        self.pending.extend_from_slice(&entry.encode());
+        self.pending.extend(block);
         // The plain file will be removed. The encoder has compared an encoded block.
         let is_same = entry.is_encoded
-            || entry
-                .unpack(&stored)
-                .is_some_and(|unpacked| unpacked == batches);
+            || (entry.unpack(&self.pending[start..]))
+                .is_some_and(|unpacked| crc::crc32c(&unpacked) == plain_crc);
         assert!(is_same, "{} at {at} unpacks to other bytes", self.path);
         let is_next = self.output.blocks.table.lock().push(entry);
         assert!(is_next, "the reader checks the offsets");
-        self.pending.extend_from_slice(&stored);
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 
 mod buffer_pool;
 mod gauge;
+mod large_batches;
 mod table;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use crate::Lock;
 
 pub use buffer_pool::{Buffer, BufferPool};
 pub use gauge::Gauge;
+pub use large_batches::BatchPermit;
 pub use table::{Charge, Table};
 
 /// The kinds of state that other brokers must hold as well.
@@ -42,6 +44,7 @@ struct Account {
     loaded: AtomicUsize,
     /// See [`MemoryAccount::uncounted_bytes`].
     uncounted: AtomicUsize,
+    large_batches: large_batches::Queue,
 }
 
 /// For offline tools and tests: the account of a machine with plenty of memory.
@@ -64,6 +67,7 @@ impl MemoryAccount {
             replicated_limit: AtomicUsize::new(usize::MAX),
             loaded: AtomicUsize::new(0),
             uncounted: AtomicUsize::new(0),
+            large_batches: large_batches::Queue::default(),
         }));
         account.set_connection_count(0);
         account
@@ -189,7 +193,7 @@ impl MemoryAccount {
     fn contended_share(&self, kind: MemoryKind, max: usize) -> usize {
         let is_other = |other: &&MemoryKind| {
             other.class() == MemoryClass::Buffers
-                && ![kind, MemoryKind::LargeRequest].contains(other)
+                && ![kind, MemoryKind::LargeRequest, MemoryKind::LargeBatches].contains(other)
         };
         let others = MemoryKind::ALL.iter().filter(is_other);
         MemoryBudget::buffer_share(max, &mut Vec::from_iter(others.map(|it| self.used(*it))))
@@ -218,11 +222,13 @@ impl MemoryAccount {
             .max(limit / 16)
     }
 
+    /// What clients hold. The copies of large batches wait for room beside that, and displace nothing.
     #[inline]
     fn memory_use(&self) -> MemoryUse {
+        let copies = self.used(MemoryKind::LargeBatches);
         MemoryUse {
             state: self.class_used(MemoryClass::State),
-            buffers: self.class_used(MemoryClass::Buffers),
+            buffers: self.class_used(MemoryClass::Buffers).saturating_sub(copies),
         }
     }
 
@@ -230,7 +236,7 @@ impl MemoryAccount {
     fn state_limits(&self, kind: MemoryKind, growth: Growth) -> StateLimits {
         let mut limit = self.state_limit();
         if growth == Growth::New {
-            let buffers = self.class_used(MemoryClass::Buffers);
+            let buffers = self.memory_use().buffers;
             let lasting = buffers.saturating_sub(self.used(MemoryKind::LargeRequest));
             limit = self.budget().state_limit_beside(limit, lasting);
             if REPLICATED.contains(&kind) {

@@ -221,7 +221,7 @@ fn kafka_view(
     // After an unclean election the offset may hold another record.
     let is_same = frame.key == Some(retained.message.topic.as_bytes())
         && frame.timestamp == retained.timestamp;
-    let record = is_same.then(|| StoredRecord::new(&frame, bytes, producer_id))?;
+    let record = is_same.then(|| StoredRecord::new(&frame, bytes, producer_id, FIELD_BYTES))?;
     Some(RecordRenderer::new(false).kafka_view(&record))
 }
 

@@ -121,8 +121,14 @@ impl PartitionScan {
     }
 
     /// Examines the result of [`PartitionScan::next_read`], which ends after its first offset.
-    /// Keeps at most `wanted` records.
-    pub(super) fn examine(&mut self, records: &Records, filter: &mut Filter, wanted: usize) {
+    /// Keeps at most `wanted` records, with `value_bytes_max` of each value.
+    pub(super) fn examine(
+        &mut self,
+        records: &Records,
+        filter: &mut Filter,
+        wanted: usize,
+        value_bytes_max: usize,
+    ) {
         assert!(
             self.found.is_empty(),
             "found records are taken before the next read"
@@ -140,8 +146,12 @@ impl PartitionScan {
                 }
                 (self.scanned, self.timestamp) = (self.scanned + 1, Some(frame.timestamp));
                 if filter.matches(&frame) {
-                    self.found
-                        .push_back(StoredRecord::new(&frame, bytes, producer));
+                    self.found.push_back(StoredRecord::new(
+                        &frame,
+                        bytes,
+                        producer,
+                        value_bytes_max,
+                    ));
                 }
             }
             self.read_bytes = (self.read_bytes * GROWTH).min(READ_BYTES_MAX);
@@ -158,7 +168,8 @@ impl PartitionScan {
                 matches.drain(..matches.len().saturating_sub(wanted));
             }
         }
-        let copy = |(frame, bytes, producer)| StoredRecord::new(&frame, bytes, producer);
+        let copy =
+            |(frame, bytes, producer)| StoredRecord::new(&frame, bytes, producer, value_bytes_max);
         window.found.extend(matches.into_iter().map(copy));
         (window.found).drain(..window.found.len().saturating_sub(wanted));
         window.read.end = end;

@@ -210,11 +210,13 @@ impl Filter {
     }
 }
 
-/// A copy of a frame, which refers to no segment file.
+/// A copy of what is shown of a frame. It refers to no segment file.
 pub(super) struct StoredRecord {
     pub(super) offset: Offset,
     pub(super) timestamp: i64,
     producer_id: Option<i64>,
+    /// The length of the whole value.
+    value_len: usize,
     bytes: Box<[u8]>,
 }
 
@@ -235,12 +237,22 @@ impl StoredRecord {
         })
     }
 
-    pub(super) fn new(frame: &FrameView<'_>, bytes: &[u8], producer_id: Option<i64>) -> Self {
+    /// Keeps `value_bytes_max` of the value, and the rest of a UTF-8 character that begins there.
+    pub(super) fn new(
+        frame: &FrameView<'_>,
+        bytes: &[u8],
+        producer_id: Option<i64>,
+        value_bytes_max: usize,
+    ) -> Self {
+        let value = frame.value.unwrap_or_default();
+        let rest = value.iter().skip(value_bytes_max).take(3);
+        let kept_len = value_bytes_max + rest.take_while(|byte| **byte & 0xc0 == 0x80).count();
         Self {
+            value_len: value.len(),
             offset: frame.offset,
             timestamp: frame.timestamp,
             producer_id,
-            bytes: bytes.into(),
+            bytes: frame.copy_with_short_value(bytes, kept_len),
         }
     }
 
@@ -252,7 +264,7 @@ impl StoredRecord {
 
 /// Turns stored records into views.
 pub(super) struct RecordRenderer {
-    value_bytes_max: usize,
+    pub(super) value_bytes_max: usize,
     headers: HeadersBuilder,
 }
 
@@ -294,7 +306,10 @@ impl RecordRenderer {
             offset: frame.offset.0,
             timestamp_ms: Some(frame.timestamp).filter(|it| *it != -1),
             origin: origin(frame.flags.has(Flags::ORIGIN_MQTT)),
-            value: (frame.value).map(|it| BytesView::new(it, self.value_bytes_max)),
+            value: frame.value.map(|kept| {
+                let shown = &kept[..kept.len().min(self.value_bytes_max)];
+                BytesView::of_prefix(shown, record.value_len)
+            }),
             kafka: Some(self.kafka_view(record)),
             mqtt_absent: mqtt.as_ref().err().map(absent),
             mqtt: mqtt.ok(),

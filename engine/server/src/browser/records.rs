@@ -67,6 +67,9 @@ impl Browser {
             is_done = self.scan_round(who, &mut scan, None).await || has_unavailable;
         }
         throttle.record(quotas, scan.response_bytes);
+        // As text, and then as JSON.
+        let (memory, len) = (broker.limit_monitor().memory(), scan.response_bytes);
+        let _permit = memory.admit_batch(runtime, Some(who.owner()), len, 2).await;
         Ok(scan.finish(&broker.metadata().state(), runtime.wall_ms()))
     }
 

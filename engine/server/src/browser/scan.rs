@@ -162,7 +162,13 @@ impl Scan {
             .max(READ_COST_MIN);
         match result {
             Ok(records) if records.end() > from => {
-                scan.examine(&records, &mut self.filter, self.limit - self.taken.len());
+                let wanted = self.limit - self.taken.len();
+                scan.examine(
+                    &records,
+                    &mut self.filter,
+                    wanted,
+                    self.renderer.value_bytes_max,
+                );
             }
             Err(ReadFailure::OutOfRange { start, .. }) if start > from => scan.skip_deleted(start),
             // A new leader may not serve the whole range yet.

@@ -47,6 +47,7 @@ pub const KNOBS: &[(&str, &[u64])] = &[
     ("knob.log.size.store.bytes", &[300, 3_000]),
     ("knob.log.verified.ranges", &[1, 2]),
     ("knob.log.write.buffer.bytes", &[1, 256, 2_048]),
+    ("knob.memory.small.batch.bytes", &[1, 500]),
     ("knob.mqtt.catch.up.bytes", &[1, 1_000]),
     ("knob.mqtt.coordinator.event.sessions", &[1, 2]),
     ("knob.mqtt.coordinator.page.bytes", &[1]),

@@ -66,6 +66,7 @@ pub(in crate::command) struct RestoreArgs {
 }
 
 pub(in crate::command) fn run(args: &RestoreArgs) -> Result<(), Failure> {
+    highwater_real_runtime::heap::fit_to_conversion();
     interrupt::catch()?;
     let settings = args.store.settings()?;
     let (store, backups) = args.store.open(&args.url, &settings)?;

@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use bytes::BytesMut;
-use highwater_log::{BatchCodec, ReadError};
+use highwater_log::{BLOCK_COPIES, BatchCodec, ReadError};
 use highwater_partition::{OffsetError, Partition};
 use highwater_record::{BatchHead, CrcSeed, Packing, write_placeholder};
 use highwater_remote::ChunkBuilder;
-use highwater_runtime::Runtime;
+use highwater_runtime::{BatchPermit, Runtime};
 use highwater_types::{Knob, LeaderEpoch, Offset, Position};
 
 use super::RemoteError;
@@ -45,7 +45,7 @@ impl ChunkSource<'_> {
             .then(|| KeyIndexBuilder::new(offsets.clone(), runtime.draw("remote.key-index")));
         loop {
             let from = chunk.next_offset();
-            let batches = self.read_block(seed, from..offsets.end).await?;
+            let (batches, _permit) = self.read_block(seed, from..offsets.end).await?;
             if batches.is_empty() {
                 break;
             }
@@ -78,30 +78,43 @@ impl ChunkSource<'_> {
         Ok((chunk.next_offset() > start).then_some(chunk))
     }
 
-    /// Copies unverified batches from one segment.
+    /// Copies unverified batches from one segment. The permit also covers their compression.
     async fn read_block(
         &self,
         seed: CrcSeed,
         Range { start: from, end }: Range<Offset>,
-    ) -> Result<BytesMut, OffsetError> {
+    ) -> Result<(BytesMut, BatchPermit), OffsetError> {
         let (partition, fence, mut block) = (self.partition, Some(self.epoch), BytesMut::new());
         if from >= end {
-            return Ok(block);
+            return Ok((block, BatchPermit::default()));
         }
         let len = BLOCK_BYTES.get();
         if let Some(load) = partition.replica_reader(fence).prefetch(from, len) {
             // The read reports any error.
             let _ = load.await;
         }
-        partition.leader_reader(fence).check_epoch()?;
-        let found = partition
-            .with_log(|log| log.find(from, end, len, true))
-            .inspect_err(|error| {
+        let find = || {
+            partition.leader_reader(fence).check_epoch()?;
+            let found = partition.with_log(|log| log.find(from, end, len, true));
+            let found = found.inspect_err(|error| {
                 if !matches!(error, ReadError::OutOfRange { .. }) {
                     partition.suspect_at(from);
                 }
             });
-        let mut batches = found?.into_unverified();
+            Ok::<_, OffsetError>(found?.into_unverified())
+        };
+        let memory = partition.with_log(|log| log.config().packing.blocks.account().clone());
+        let mut batches = find()?;
+        let found_len = batches.len();
+        let permit = if let Some(permit) = memory.try_admit_batch(found_len, BLOCK_COPIES) {
+            permit
+        } else {
+            // No view of a segment is held across an await.
+            drop(batches);
+            let permit = (memory.admit_batch(self.runtime, None, found_len, BLOCK_COPIES)).await;
+            batches = find()?;
+            permit
+        };
         // Compaction may have joined a placeholder with one that the previous block has.
         if let Ok(Some(head)) = BatchHead::parse(&batches, Position(0), seed)
             && head.is_gap()
@@ -119,6 +132,6 @@ impl ChunkSource<'_> {
         block.extend_from_slice(&batches);
         // In a later epoch, the log may have other records at these offsets.
         partition.leader_reader(fence).check_epoch()?;
-        Ok(block)
+        Ok((block, permit))
     }
 }

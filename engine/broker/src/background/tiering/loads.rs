@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_remote::{ChunkTable, ClusterStore, Manifest, ObjectId};
-use highwater_runtime::task::{LocalBoxFuture, Notify, Semaphore, oneshot};
-use highwater_runtime::{Lock, LruCache, ObjectError, Runtime, interval};
+use highwater_runtime::task::{LocalBoxFuture, Notify, Permit, Semaphore, oneshot};
+use highwater_runtime::{Lock, LruCache, MemoryAccount, ObjectError, Runtime, interval};
 use highwater_types::{Knob, MemoryKind, Principal};
 
 use crate::background::remote::{Activity, RemoteError, RemoteStore, StoreRole};
@@ -63,7 +63,10 @@ pub(super) struct Loads {
     /// The capacity for downloaded sections.
     pub(super) stored_bytes_max: usize,
     large_block: LruCache<Key, Result<Value, Duration>>,
+    pub(super) memory: MemoryAccount,
     downloads: Semaphore,
+    /// For sections that are larger than their cache, where each evicts the previous one.
+    oversized_downloads: Semaphore,
     unpacks: Semaphore,
     running: Lock<Running>,
     /// Notified when a principal that was at its limit of loads may start another.
@@ -90,6 +93,8 @@ impl Loads {
             caches: sizes.map(cache),
             stored_bytes_max: sizes[1],
             large_block: cache(0),
+            memory: memory.clone(),
+            oversized_downloads: Semaphore::new(1),
             downloads: Semaphore::new(DOWNLOADS_MAX.get()),
             unpacks: Semaphore::new(UNPACKS_MAX),
             running: Lock::default(),
@@ -161,6 +166,21 @@ impl Loads {
             this.finish(id, parts.into_iter().zip(values), reader);
         });
         miss
+    }
+
+    /// Waits until a section of `len` bytes may be downloaded. A download holds no memory permit, so that
+    /// a slow store delays only its readers.
+    pub(super) async fn admit_download(
+        &self,
+        reader: Option<&Principal>,
+        len: usize,
+    ) -> Option<Permit> {
+        if len <= self.stored_bytes_max {
+            return None;
+        }
+        let turn = self.oversized_downloads.acquire().await;
+        drop(self.memory.admit_batch(&self.runtime, reader, len, 1).await);
+        Some(turn)
     }
 
     pub(super) fn release_idle(&self) {

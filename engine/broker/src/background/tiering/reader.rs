@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_log::{AbortedTransaction, BatchSelector, EncodedLimits, is_encoded};
+use highwater_log::{AbortedTransaction, BLOCK_COPIES, BatchSelector, EncodedLimits, is_encoded};
 use highwater_partition::{OffsetError, Offsets, Readable};
 use highwater_record::{CrcSeed, StoredBatch};
 use highwater_remote::{Block, ChunkTable, Manifest, ObjectId, Section};
@@ -312,15 +312,21 @@ impl TierRead<'_> {
                 .map(|section| Part::Stored(section.at))
                 .collect(),
         );
+        let (this, reader) = (Arc::clone(loads), self.reader.cloned());
         Err(loads.start((id, parts), self.reader, async move |store| {
-            let bytes = store
-                .read_range(id, first.range().start..last.range().end)
-                .await?;
-            // A slice would keep the whole response in memory.
+            let range = first.range().start..last.range().end;
+            let _turn = this
+                .admit_download(reader.as_ref(), first.len as usize)
+                .await;
+            let bytes = store.read_range(id, range).await?;
             let copy = move |section: &Section| {
-                Some(Value::Bytes(
-                    section.verified(&bytes, first.at)?.to_vec().into(),
-                ))
+                let own = section.verified(&bytes, first.at)?;
+                // A slice would keep the whole response in memory.
+                Some(Value::Bytes(if own.len() == bytes.len() {
+                    bytes.clone()
+                } else {
+                    own.to_vec().into()
+                }))
             };
             Ok(runtime
                 .compute(move || absent.iter().map(copy).collect())
@@ -363,10 +369,15 @@ impl TierRead<'_> {
                 .map(|entry| Part::Plain(entry.0.section.at))
                 .collect(),
         );
+        let (memory, reader) = (self.tiers.loads.memory.clone(), self.reader.cloned());
+        let largest = stored.iter().map(|entry| entry.0.plain_len_max()).max();
         self.tiers.loads.start(
             (ObjectId(self.key, chunk.object), parts),
             self.reader,
             async move |_| {
+                let len = largest.unwrap_or(0);
+                let _permit =
+                    (memory.admit_batch(&runtime, reader.as_ref(), len, BLOCK_COPIES)).await;
                 let unpack = |(block, bytes): &(Block, Bytes)| {
                     Some(Value::Bytes(block.unpack(bytes)?.into()))
                 };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::settings::Protocol;
-use highwater_runtime::{LimitMonitor, Runtime, interval};
+use highwater_runtime::{LimitMonitor, ReadAhead, ReadBuffer, Runtime, interval};
 use highwater_types::MemoryKind;
 
 use super::memory_pool::{MemoryHolder, MemoryPool, PoolConfig, Reservation};
@@ -76,8 +76,6 @@ pub struct PartialRequest {
     /// The request is read without a pause until this many bytes have arrived.
     reserved: usize,
     reservation: Reservation,
-    /// The size of the connection's buffer, if that can exceed what has arrived.
-    pub buffer_len: usize,
     /// The part of the buffer that `reservation` does not cover.
     unreserved: Reservation,
 }
@@ -91,18 +89,29 @@ impl PartialRequest {
             progress: 0,
             reserved: FIRST_BYTES,
             reservation: Reservation::default(),
-            buffer_len: 0,
             unreserved: Reservation::default(),
         }
     }
 
-    /// Decides what to do at `now`, when `arrived` of `len` bytes have been received.
+    /// Charges `buffer`, which has the start of a request of `len` bytes, and decides what to do at `now`.
     pub fn next(
         &mut self,
         all: &RequestMemory,
         holder: &Arc<MemoryHolder>,
         now: Duration,
+        buffer: &ReadBuffer,
+        len: usize,
+    ) -> Next {
+        self.decide(all, holder, now, buffer.len(), buffer.allocation_len(), len)
+    }
+
+    fn decide(
+        &mut self,
+        all: &RequestMemory,
+        holder: &Arc<MemoryHolder>,
+        now: Duration,
         arrived: usize,
+        allocated: usize,
         len: usize,
     ) -> Next {
         let due = self.due + Duration::from_secs((len / SPEED_MIN) as u64);
@@ -121,9 +130,7 @@ impl PartialRequest {
                 self.protocol == Protocol::Mqtt && !all.pending.admit(holder.principal())
             };
         let reserved = Some(self.reserved).filter(|bytes| *bytes > FIRST_BYTES);
-        let unreserved = arrived
-            .max(self.buffer_len)
-            .saturating_sub(reserved.unwrap_or(0));
+        let unreserved = allocated.saturating_sub(reserved.unwrap_or(0));
         all.unreserved
             .resize(&mut self.unreserved, holder, unreserved);
         if must_wait {
@@ -228,13 +235,20 @@ impl RequestMemory {
         self.unreserved.is_full().then_some(FIRST_BYTES as u32)
     }
 
-    /// Whether a Kafka connection may have to pause. It then avoids a large first read.
+    /// How far a connection of `protocol` reads ahead. One that may have to pause avoids a large read.
     #[inline]
-    pub fn is_full(&self) -> bool {
-        self.kafka.is_full()
-            || self.large.is_full()
-            || self.pending.is_full()
-            || self.unreserved.is_full()
+    pub fn read_ahead(&self, protocol: Protocol) -> ReadAhead {
+        let own = if protocol == Protocol::Kafka {
+            &self.kafka
+        } else {
+            &self.mqtt
+        };
+        let pools = [own, &self.large, &self.pending, &self.unreserved];
+        if pools.iter().any(|pool| pool.is_full()) {
+            ReadAhead::Minimal
+        } else {
+            ReadAhead::LikeLastFrame
+        }
     }
 }
 
@@ -265,7 +279,8 @@ mod tests {
         fn is_read(&mut self, all: &RequestMemory, arrived: usize) -> bool {
             let now = all.pending.config.runtime.mono();
             matches!(
-                self.request.next(all, &self.holder, now, arrived, self.len),
+                self.request
+                    .decide(all, &self.holder, now, arrived, arrived, self.len),
                 Next::Read(_)
             )
         }
@@ -292,7 +307,8 @@ mod tests {
             let mut request = PartialRequest::begin(Protocol::Kafka, Duration::ZERO);
             let closed_at = (0..10_000).find(|second| {
                 let now = Duration::from_secs(*second);
-                request.next(&all, &holder("a"), now, 5 + *second as usize, len) == Next::Close
+                let arrived = 5 + *second as usize;
+                request.decide(&all, &holder("a"), now, arrived, arrived, len) == Next::Close
             });
             assert_eq!(closed_at, Some(limit));
         }

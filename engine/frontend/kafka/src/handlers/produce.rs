@@ -28,6 +28,7 @@ use highwater_protocol_kafka::message::messages::produce_response::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
 use highwater_protocol_kafka::message::messages::{ProduceRequest, ProduceResponse};
+use highwater_runtime::{BatchPermit, MemoryAccount};
 use highwater_types::{Knob, TopicId, TopicIdPartition, plant};
 
 use crate::KafkaFrontend;
@@ -55,6 +56,8 @@ enum Step {
     Yield,
     /// Space is short: the next batch waits until the packer has compressed a sealed segment.
     AwaitPacker,
+    /// There is no memory yet for the frames of the next batch, which has this many bytes.
+    AwaitMemory(usize),
     /// The next batch must first be converted to its topic's `compression.type`.
     Recompress(Box<Recompression>),
 }
@@ -96,7 +99,7 @@ pub(crate) fn handle<'a>(
     let verification = produce.appender.begin_verification(&produce.request);
     if verification.is_none()
         && produce.quota_delay().is_zero()
-        && matches!(produce.append_some(), Step::Done)
+        && matches!(produce.append_some(BatchPermit::default()), Step::Done)
     {
         return Progress::Appended(produce.into_reply());
     }
@@ -116,10 +119,17 @@ pub(crate) fn handle<'a>(
             }
             None => runtime.yield_to_io().await,
         }
+        let mut permit = BatchPermit::default();
         loop {
-            let is_repaid = await_repayment(runtime, deadline, || produce.quota_delay()).await;
-            produce.appender.is_over_quota = !is_repaid;
-            match produce.append_some() {
+            if permit.is_empty() {
+                let is_repaid = await_repayment(runtime, deadline, || produce.quota_delay()).await;
+                produce.appender.is_over_quota = !is_repaid;
+            }
+            match produce.append_some(std::mem::take(&mut permit)) {
+                Step::AwaitMemory(len) => {
+                    let memory = frontend.broker.limit_monitor().memory();
+                    permit = (memory.admit_batch(runtime, Some(context.principal()), len, 1)).await;
+                }
                 Step::Done => return produce.into_reply(),
                 Step::Yield => runtime.yield_to_io().await,
                 Step::Recompress(job) => {
@@ -216,7 +226,7 @@ impl<'a> Produce<'a> {
     }
 
     /// Appends batches until none is left, [`YIELD_AFTER_BYTES`] have been processed, or one must wait.
-    fn append_some(&mut self) -> Step {
+    fn append_some(&mut self, mut permit: BatchPermit) -> Step {
         let mut processed_bytes = 0;
         while let Some(topic) = self.request.topic_data.get_mut(self.topic_index) {
             let entry = self.appender.topic(topic);
@@ -229,6 +239,17 @@ impl<'a> Produce<'a> {
                     && entry.is_ok_and(|entry| self.appender.awaits_packer(entry, data.index))
                 {
                     return Step::AwaitPacker;
+                }
+                if let Some(wire) = &data.records
+                    && MemoryAccount::is_large_batch(wire.len())
+                    && permit.is_empty()
+                {
+                    let len = batch::decoding_len(wire, entry.ok().map(Arc::as_ref));
+                    let memory = self.appender.broker.limit_monitor().memory();
+                    match memory.try_admit_batch(len, 1) {
+                        Some(granted) => permit = granted,
+                        None => return Step::AwaitMemory(len),
+                    }
                 }
                 if !std::mem::take(&mut self.is_next_recompressed)
                     && let Ok(entry) = entry

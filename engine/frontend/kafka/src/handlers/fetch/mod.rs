@@ -13,6 +13,7 @@ mod stream;
 mod tiered;
 mod unknown;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use highwater_broker::{Broker, Catalog, MemoryHolder, PartitionLookupError};
 use highwater_partition::{Isolation, Partition};
 use highwater_protocol_kafka::message::messages::{FetchRequest, FetchResponse, TopicName};
+use highwater_runtime::BatchPermit;
 use highwater_types::{BrokerId, LeaderEpoch, Offset, TopicId, plant};
 
 use crate::KafkaFrontend;
@@ -147,6 +149,7 @@ pub(crate) async fn handle(
         records_max: None,
         rack_brokers: brokers_in_rack(broker, &request.rack_id),
         is_follower,
+        permit: RefCell::default(),
     };
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     // The wait ends with the SASL session, so that no later record is returned without a new login.
@@ -381,6 +384,8 @@ struct Fetch<'a> {
     /// The request has a replica id. It gets NOT_LEADER_OR_FOLLOWER, because Highwater's followers
     /// do not use Kafka's Fetch.
     is_follower: bool,
+    /// For a first batch that exceeds the room for responses, until the response is counted.
+    permit: RefCell<BatchPermit>,
 }
 
 /// Planted bug: an incremental fetch loses the leader epochs that its session stores.

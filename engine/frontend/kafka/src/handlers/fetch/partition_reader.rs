@@ -56,6 +56,7 @@ impl PartitionReader {
             records_max: Some(self.records_max),
             rack_brokers: Vec::new(),
             is_follower: false,
+            permit: std::cell::RefCell::default(),
         };
         fetch.read().await.swap_remove(0)
     }

@@ -15,6 +15,7 @@ use highwater_partition::{
 };
 use highwater_protocol_kafka::batch::{self, HEADER_BYTES};
 use highwater_record::Corrupt;
+use highwater_runtime::MemoryAccount;
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_types::{EpochEnd, LeaderEpoch, Offset, plant};
 
@@ -78,6 +79,7 @@ impl Fetch<'_> {
                 }
                 return found;
             }
+            self.permit.take();
             let waiter = DelayedFetch::new((self.bytes_min - bytes) as u64);
             let parked: Vec<_> = self
                 .targets
@@ -174,8 +176,9 @@ impl Fetch<'_> {
             // Once its bytes were loaded, a partition is read even if they have been evicted again.
             let mut may_block;
             let found = loop {
-                may_block = load.is_some();
+                may_block = load.is_some() || !self.permit.borrow().is_empty();
                 if let Some(load) = load {
+                    self.permit.take();
                     memory.fetch.resize(&mut reservation, self.holder, len);
                     if let Err(error) = load.await {
                         self.broker.log_corrupt(&target.label(), &error);
@@ -188,6 +191,12 @@ impl Fetch<'_> {
                 let mut found =
                     self.read_partition(target, left, at_least_one, may_block, tiered_len);
                 load = found.page_cache_load.take();
+                if let len @ 1.. = found.unadmitted_len {
+                    let (runtime, account) = (self.broker.runtime(), self.account());
+                    let permit = account.admit_batch(runtime, Some(principal), len, 1).await;
+                    self.permit.replace(permit);
+                    continue;
+                }
                 if load.is_none() {
                     break found;
                 }
@@ -331,6 +340,9 @@ impl Fetch<'_> {
                 len: max_bytes,
                 ..ReadResult::empty(Some(offsets))
             },
+            Ok(Lookup::Done(readable)) if let Some(waiting) = self.admit(&readable, may_block) => {
+                waiting
+            }
             Ok(Lookup::Done(readable)) => self
                 .encode(target, Some(partition), readable, from)
                 .unwrap_or_else(|corrupt| {
@@ -425,6 +437,40 @@ impl Fetch<'_> {
                 && end.unwrap_or(from) < self.isolation.limit(&offsets),
             ..ReadResult::empty(Some(offsets))
         })
+    }
+
+    /// Takes the memory for a read that exceeds the room for responses. If there is none, returns the
+    /// result that says so.
+    pub(super) fn admit(&self, readable: &Readable, is_loaded: bool) -> Option<ReadResult> {
+        let (len, offsets) = match readable {
+            Readable::Stored { bytes, offsets, .. } => (bytes.len(), offsets),
+            Readable::Encoded {
+                batches, offsets, ..
+            } => (batches.first()?.wire.len(), offsets),
+        };
+        if !MemoryAccount::is_large_batch(len)
+            || !self.permit.borrow().is_empty()
+            || len <= self.broker.response_memory().room(self.holder.principal())
+        {
+            return None;
+        }
+        let permit = if is_loaded {
+            self.account().try_admit_loaded_batch(len)
+        } else {
+            self.account().try_admit_batch(len, 1)
+        };
+        let Some(permit) = permit else {
+            return Some(ReadResult {
+                unadmitted_len: len,
+                ..ReadResult::empty(Some(*offsets))
+            });
+        };
+        self.permit.replace(permit);
+        None
+    }
+
+    fn account(&self) -> &MemoryAccount {
+        self.broker.limit_monitor().memory()
     }
 
     fn read_failed(&self, target: &FetchTarget, error: OffsetError) -> ReadResult {

@@ -28,6 +28,8 @@ pub(crate) struct ReadResult {
     pub(crate) aborted: Vec<AbortedTransaction>,
     /// Set if the bytes are not in the page cache. The fetch awaits this load before it responds.
     pub(super) page_cache_load: Option<PageCacheLoad>,
+    /// The length of a batch for which there is no memory yet, or 0. The fetch waits, and reads again.
+    pub(super) unadmitted_len: usize,
     /// Set while tiered records are loading. The fetch may respond without them.
     pub(crate) loading: Option<Loading>,
     /// The bytes that were read or requested from the tier.
@@ -51,6 +53,7 @@ impl ReadResult {
             records: Records::default(),
             aborted: Vec::new(),
             page_cache_load: None,
+            unadmitted_len: 0,
             loading: None,
             tiered_len: 0,
             len: 0,

@@ -45,6 +45,7 @@ impl Fetch<'_> {
                     ..empty
                 }
             }
+            Ok(readable) if let Some(waiting) = self.admit(&readable, true) => waiting,
             Ok(mut readable) => {
                 let (Readable::Stored { aborted, .. } | Readable::Encoded { aborted, .. }) =
                     &mut readable;

@@ -291,6 +291,18 @@ impl BatchAppender<'_> {
     }
 }
 
+/// The memory in which the batch `wire` for `topic` is decoded: its frames and, if it is compressed, a
+/// record of up to the limit.
+pub(super) fn decoding_len(wire: &[u8], topic: Option<&TopicEntry>) -> usize {
+    let codec = batch::BatchHeader::parse(wire).and_then(|header| header.codec());
+    match (codec, topic) {
+        (Ok(codec), Some(topic)) if codec != batch::Codec::None => wire
+            .len()
+            .max(2 * topic.settings.inflated_batch_bytes_max as usize),
+        _ => wire.len(),
+    }
+}
+
 fn limits(version: i16, settings: &TopicSettings, now_ms: i64) -> Limits {
     let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
