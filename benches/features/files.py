@@ -3,9 +3,9 @@
 import shutil
 from pathlib import Path
 
-from sides import Side, Task, cost_of, log_lines, run
+from sides import Fixture, Peer, Side, Task, cost_of, log_lines, run
 
-TAR = "tar with zstd, which verifies no record"
+TAR = "tar with zstd", Peer.KAFKA, "which verifies no record"
 
 
 def work_directory(side: Side) -> Path:
@@ -58,8 +58,10 @@ def restore(side: Side, megabytes: int) -> float:
     return cost_of(lambda: run(side.binary, "restore", f"file://{store}", "--data-dir", data)).cpu_seconds
 
 
+FILES = Fixture()
+
 TASKS = [
-    Task("export", export, (30, 300), "MB", "CPU s", TAR),
-    Task("import", import_, (30, 300), "MB", "CPU s", TAR),
-    Task("restore", restore, (30, 300), "MB", "CPU s", TAR),
+    Task("export", export, (30, 300), "MB", "CPU s", *TAR, FILES),
+    Task("import", import_, (30, 300), "MB", "CPU s", *TAR, FILES),
+    Task("restore", restore, (30, 300), "MB", "CPU s", *TAR, FILES),
 ]

@@ -1,12 +1,13 @@
 """The brokers that are compared, and the ways to measure a task."""
 
+import enum
 import os
 import random
 import resource
 import subprocess
 import time
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,29 +17,57 @@ from harness import apache_kafka
 from harness.broker import Broker
 from harness.checks import eventually
 from harness.launcher import Launcher
+from harness.mosquitto import Mosquitto
+from harness.ports import reserve_port
+from harness.process import Process
 from kafka import JVM_FLAGS
 
 LIMIT_S = 600
+NO_FSYNC = "which responds before it has stored anything on the disk"
+# It drops no queued message, and does not delay small packets.
+MOSQUITTO_CONF = ("persistence true", "max_queued_messages 0", "set_tcp_nodelay true", "connection_messages false")
+
+
+class Peer(enum.Enum):
+    KAFKA = enum.auto()
+    MOSQUITTO = enum.auto()
+
+
+@dataclass(frozen=True, eq=False)
+class Fixture:
+    """Brokers that several tasks share. `fill` gives them the state for a size. The settings are only those that turn a feature on."""
+
+    fill: Callable[["Side", int], None] = lambda side, size: None
+    settings: dict[str, str] = field(default_factory=dict)
+    kafka_settings: dict[str, str] = field(default_factory=dict)
 
 
 class Side:
-    """A broker with default settings in a new directory: that of `binary`, or else Apache Kafka."""
+    """A broker in a new directory: that of `binary`, or else `peer`. The commands are those of `binary` in both cases."""
 
-    def __init__(self, launcher: Launcher, name: str, binary: Path, is_kafka: bool) -> None:
-        self.binary, self.is_kafka = binary, is_kafka
+    def __init__(self, launcher: Launcher, name: str, binary: Path, peer: Peer | None, fixture: Fixture) -> None:
+        self.launcher, self.binary = launcher, binary
+        self.is_kafka, self.is_mosquitto = peer is Peer.KAFKA, peer is Peer.MOSQUITTO
         self.directory: Path = launcher.directory / name
-        self.process: apache_kafka.Node | Broker = launcher.add(
-            apache_kafka.Node(self.directory, {}, jvm_flags=JVM_FLAGS) if is_kafka
-            else Broker(binary, self.directory, ["kafka"], [], {}))
+        self.directory.mkdir()
+        self.process: apache_kafka.Node | Broker | Mosquitto = launcher.add(
+            apache_kafka.Node(self.directory, fixture.kafka_settings, jvm_flags=JVM_FLAGS) if self.is_kafka
+            else Mosquitto(self.directory, reserve_port(), MOSQUITTO_CONF) if self.is_mosquitto
+            else Broker(binary, self.directory, ["kafka", "mqtt", "http"], [], fixture.settings))
         self.name_count = 0
+        # The size for which the fixture has added state.
+        self.filled = 0
         self.start()
 
     def start(self) -> None:
         self.process.spawn()
         self.process.await_start()
-        self.bootstrap: str = self.process.bootstrap
-        self.admin = cka.AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
-        self.admin.list_topics(timeout=LIMIT_S)
+        if not self.is_kafka:
+            self.mqtt: str = self.process.address if self.is_mosquitto else self.process.addresses["mqtt"]
+        if not self.is_mosquitto:
+            self.bootstrap: str = self.process.bootstrap
+            self.admin = cka.AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
+            self.admin.list_topics(timeout=LIMIT_S)
 
     def new_names(self, count: int = 1) -> list[str]:
         self.name_count += count
@@ -74,12 +103,15 @@ class Side:
         time.sleep(1)
         eventually(is_packed, f"{topic} is packed", LIMIT_S)
 
-    def new_packed_topic(self, megabytes: int) -> tuple[str, range]:
-        """Returns a topic of zstd batches as it is stored in the long run, and the timestamps of its records."""
+    def new_packed_topic(self, megabytes: int, *settings: str) -> tuple[str, range]:
+        """Returns a topic of zstd batches as it is stored in the long run, and the timestamps of its records.
+
+        Only Highwater gets `settings`.
+        """
         topic = self.new_topic()
         if self.is_kafka:
             return topic, self.write_logs(topic, megabytes)
-        self.command("topic", "alter", topic, "-c", "segment.compression.delay.ms=0")
+        self.command("topic", "alter", topic, *(f"-c{one}" for one in ("segment.compression.delay.ms=0", *settings)))
         timestamps = self.write_logs(topic, megabytes)
         self.await_packed(topic)
         return topic, timestamps
@@ -104,14 +136,20 @@ class Side:
 
 @dataclass(frozen=True)
 class Task:
-    """`measure` returns the cost in `unit` for one of `sizes`. On Apache Kafka, it uses what `peer` names."""
+    """`measure` returns the cost in `unit` for one of `sizes`. On the broker `peer`, it uses what `compared` names.
+
+    `skipped_work` is what the peer does not store or verify. Such a row has no goal.
+    """
 
     name: str
     measure: Callable[[Side, int], float]
     sizes: tuple[int, int]
     size_unit: str
     unit: str
-    peer: str
+    compared: str = "no peer"
+    peer: Peer | None = None
+    skipped_work: str = ""
+    fixture: Fixture | None = None
 
 
 class Cost(NamedTuple):
@@ -139,6 +177,18 @@ def run(*command: object, stdin: Path | None = None) -> bytes:
         done = subprocess.run([str(word) for word in command], stdin=source, capture_output=True, timeout=LIMIT_S, check=False)
     assert done.returncode == 0, f"{command[:3]}: {done.stderr.decode()[-1000:]}"
     return done.stdout
+
+
+def file_of(side: Side, lines: Iterable[bytes]) -> Path:
+    path = side.directory / "input"
+    path.write_bytes(b"".join(line + b"\n" for line in lines))
+    return path
+
+
+def cpu_seconds(process: Process) -> float:
+    """The CPU time of all threads of a running process."""
+    fields = Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def log_lines(count: int) -> list[bytes]:

@@ -2,7 +2,7 @@
 
 import confluent_kafka as ck
 import confluent_kafka.admin as cka
-from sides import LIMIT_S, Side, Task, cost_of
+from sides import LIMIT_S, Fixture, Peer, Side, Task, cost_of
 
 ONE_REQUEST = "one request to Kafka"
 
@@ -47,17 +47,16 @@ def fill_to(side: Side, count: int) -> None:
 
 
 def one_topic(side: Side, existing: int) -> float:
-    fill_to(side, existing)
-
     def create_singly() -> None:
-        for name in side.new_names(100):
+        names = side.new_names(100)
+        for name in names:
             side.create([name])
+        side.await_partitions(names)
 
     return cost_of(create_singly).seconds
 
 
 def one_setting(side: Side, existing: int) -> float:
-    fill_to(side, existing)
     topic = side.new_topic()
 
     def change(value: int) -> None:
@@ -72,10 +71,12 @@ def one_setting(side: Side, existing: int) -> float:
     return cost_of(change_often).seconds
 
 
+EMPTY, MANY = Fixture(), Fixture(fill_to)
+
 TASKS = [
-    Task("topic_create", topic_create, (50, 500), "topics", "s", ONE_REQUEST),
-    Task("topic_delete", topic_delete, (50, 500), "topics", "s", f"{ONE_REQUEST}, which deletes the files later"),
-    Task("delete_records", delete_records, (100, 1000), "partitions", "s", "Kafka"),
-    Task("one_topic", one_topic, (600, 6000), "other topics", "s for 100", "Kafka, which responds before the partition exists"),
-    Task("one_setting", one_setting, (600, 6000), "topics", "s for 100", "Kafka"),
+    Task("topic_create", topic_create, (50, 500), "topics", "s", ONE_REQUEST, Peer.KAFKA, fixture=EMPTY),
+    Task("topic_delete", topic_delete, (50, 500), "topics", "s", ONE_REQUEST, Peer.KAFKA, fixture=EMPTY),
+    Task("delete_records", delete_records, (100, 1000), "partitions", "s", "Kafka", Peer.KAFKA),
+    Task("one_setting", one_setting, (600, 6000), "topics", "s for 100", "Kafka", Peer.KAFKA, fixture=MANY),
+    Task("one_topic", one_topic, (600, 6000), "other topics", "s for 100", "Kafka", Peer.KAFKA, fixture=MANY),
 ]
