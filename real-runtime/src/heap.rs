@@ -34,7 +34,7 @@ pub fn fit_to_limit(memory_limit: usize) {
 }
 
 /// Keeps freed blocks of a few megabytes in the heap, for a command that converts one after the other.
-/// Mapping each anew would take a tenth of its time.
+/// Mapping each again would take a tenth of its time.
 pub fn fit_to_conversion() {
     crate::os::map_blocks_above(4 * HEAP_BLOCK_BYTES_MAX);
 }

@@ -75,8 +75,9 @@ def stored_len(world, topic):
     return stored_len(world, topic)
 
 
-# A compressed batch may expand to an eighth of the limit.
-@pytest.mark.parametrize(("megabytes", "codec", "compression"), [(18, "none", "none"), (8, "none", "zstd"), (18, "none", "zstd"), (15, "zstd", "producer")])
+# With this limit, a compressed batch may expand to about 8.7 MB (inflated.batch.bytes.max).
+@pytest.mark.parametrize(("megabytes", "codec", "compression"),
+                         [(18, "none", "none"), (8, "none", "zstd"), (18, "none", "zstd"), (8, "zstd", "producer")])
 def test_producers_the_packer_consumers_and_the_console(launcher, megabytes, codec, compression):
     world, batch = World(launcher, LARGE | OPEN), large_batch(megabytes, codec)
     configs = {"segment.bytes": 40 << 20, "segment.compression": compression, "segment.compression.delay.ms": 0}
@@ -101,7 +102,7 @@ def test_the_tier_and_a_backup(launcher, megabytes):
     batch = large_batch(megabytes, "none")
     at_once(lambda: write(world, "tiered", batch), lambda: write(world, "local", batch))
     command(world, launcher, "backup", "create")
-    eventually(lambda: stored_len(world, "tiered") <= 3 * megabytes * 10**6, "the upload", 120)
+    eventually(lambda: stored_len(world, "tiered") < RECORD_COUNT // 2 * megabytes * 10**6, "the upload", 120)
     read_with_all(world, "tiered", megabytes)
 
 

@@ -37,8 +37,8 @@ impl Client {
             response.error_code,
             message,
         )?;
-        let acls = response.resources.iter().flat_map(|resource| {
-            resource.acls.iter().map(|entry| {
+        let acls = response.resources.into_iter().flat_map(|resource| {
+            resource.acls.into_iter().map(move |entry| {
                 Some(Acl {
                     resource_type: ResourceType::from_code(resource.resource_type)?,
                     name: resource.resource_name.to_string(),

@@ -105,7 +105,7 @@ pub(super) fn delete_user(client: &mut Client, Named { name }: Named) -> Outcome
 pub(super) fn acls(client: &mut Client, _: Empty) -> Outcome {
     respond_with_field(
         "acls",
-        Vec::from_iter(all_acls(client)?.iter().map(to_text)),
+        Vec::from_iter(all_acls(client)?.into_iter().map(|acl| to_text(&acl))),
     )
 }
 

@@ -1,6 +1,5 @@
 //! DescribeAcls, CreateAcls and DeleteAcls. Source: KIP-140, KIP-290.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_metadata::acl::{
@@ -49,22 +48,25 @@ pub(crate) async fn describe(
         Err(error) => return describe_error(error),
     };
     let state = frontend.broker.metadata().state();
-    let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
-    for acl in state.acls().iter().filter(|acl| filter.matches(acl)) {
-        let described = AclDescription::default()
+    let mut acls = Vec::from_iter(state.acls().iter().filter(|acl| filter.matches(acl)));
+    acls.sort();
+    let describe = |acl: &&Arc<Acl>| {
+        AclDescription::default()
             .with_principal(text(&acl.principal))
             .with_host(text(&acl.host))
             .with_operation(acl.operation as i8)
-            .with_permission_type(acl.permission as i8);
-        let resource = (acl.resource_type, &acl.name, acl.pattern);
-        resources.entry(resource).or_default().push(described);
-    }
-    let resources = resources.into_iter().map(|((kind, name, pattern), acls)| {
+            .with_permission_type(acl.permission as i8)
+    };
+    let resources = acls.chunk_by(|one, next| {
+        (one.resource_type, &one.name, one.pattern)
+            == (next.resource_type, &next.name, next.pattern)
+    });
+    let resources = resources.map(|acls| {
         DescribeAclsResource::default()
-            .with_resource_type(kind as i8)
-            .with_resource_name(text(name))
-            .with_pattern_type(pattern as i8)
-            .with_acls(acls)
+            .with_resource_type(acls[0].resource_type as i8)
+            .with_resource_name(text(&acls[0].name))
+            .with_pattern_type(acls[0].pattern as i8)
+            .with_acls(acls.iter().map(describe).collect())
     });
     DescribeAclsResponse::default().with_resources(resources.collect())
 }
