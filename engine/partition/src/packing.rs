@@ -130,19 +130,21 @@ impl Partition {
     }
 
     /// Adds the committed batches of a segment to its partial packed file, from which consumers then get them
-    /// compressed. It must not run together with another call, or with [`Partition::pack_segment`].
+    /// compressed. It must not run together with another call, or with [`Partition::pack_segment`]. Returns whether
+    /// the segment was sealed, so that the next one may be waiting.
     ///
     /// # Errors
     /// See [`CleanError`]. The segment is served from its frames until it is due for packing.
-    pub async fn extend_partial_file(&self) -> Result<(), CleanError> {
+    pub async fn extend_partial_file(&self) -> Result<bool, CleanError> {
         let packer = {
             let mut state = self.lock();
             if !may_extend(&state) {
-                return Ok(());
+                return Ok(false);
             }
             let committed = state.offsets.high_watermark;
             state.log.begin_extending(committed)?
         };
+        let is_sealed = packer.as_ref().is_some_and(SegmentPacker::extends_sealed);
         if let Some(packer) = packer
             && let Some(packer) = self.write_blocks(packer).await?
         {
@@ -151,7 +153,7 @@ impl Partition {
             state.log.pause_packing(packer);
             self.runtime.mark("packed.extended");
         }
-        Ok(())
+        Ok(is_sealed)
     }
 
     /// Packs a segment that is due. Returns `None` if there is none or it stays plain.

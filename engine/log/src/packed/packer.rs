@@ -156,6 +156,18 @@ impl SegmentPacker {
         self.output.end().map_or(self.id.start, |end| end.offset)
     }
 
+    /// Whether it extends the partial file of a sealed segment.
+    #[must_use]
+    pub fn extends_sealed(&self) -> bool {
+        matches!(
+            self.goal,
+            Goal::Extend {
+                is_sealed: true,
+                ..
+            }
+        )
+    }
+
     /// The most bytes that the next step reads. It holds them [`super::BLOCK_COPIES`] times.
     #[must_use]
     pub fn next_step_len(&self) -> usize {

@@ -74,7 +74,10 @@ impl PartitionJob for Packer {
         let packed = if partition.has_segment_to_pack() {
             partition.pack_segment().await
         } else {
-            partition.extend_partial_file().await.map(|()| None)
+            match partition.extend_partial_file().await {
+                Ok(true) if partition.has_partial_file_to_extend() => return Outcome::Progress,
+                extended => extended.map(|_| None),
+            }
         };
         match packed {
             Ok(None) if partition.has_segment_to_pack() => Outcome::Progress,
