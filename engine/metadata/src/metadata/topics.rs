@@ -208,7 +208,7 @@ impl Metadata {
         let limits = self.statics().limits();
         let command = |draft: &mut Draft<'_>| {
             let layers = draft.state().layers(self.broker(), self.statics());
-            let default = layers.broker_settings().durability_default;
+            let default = layers.durability_default();
             let record = match change {
                 ConfigsChange::Ops(ops) => draft
                     .state()

@@ -191,6 +191,14 @@ impl MetadataPublisher {
 
     /// Makes the local replicas of `topics` match the metadata, and then updates the catalog.
     async fn apply_topics(&self, topics: Vec<Arc<Topic>>) {
+        let catalog = self.ctx.catalog();
+        let known = topics.iter().filter_map(|topic| {
+            let entry = Arc::clone(catalog.with_id(topic.id)?);
+            Some((entry, self.ctx.metadata.topic_settings(topic)))
+        });
+        let known = known.collect();
+        drop(catalog);
+        self.reconfigure(known);
         let mut changes = ReplicaChanges::default();
         for topic in topics {
             self.apply_topic(&topic, &mut changes).await;
@@ -211,13 +219,9 @@ impl MetadataPublisher {
     /// reassigned away, and makes the others leaders or followers.
     async fn apply_topic(&self, topic: &Topic, changes: &mut ReplicaChanges) {
         let ctx = &self.ctx;
-        let settings = ctx.metadata.topic_settings(topic);
-        if let Some(entry) = ctx.catalog().with_id(topic.id) {
-            self.reconfigure(vec![(Arc::clone(entry), settings.clone())]);
-        }
         let mut entry = match ctx.catalog().with_id(topic.id) {
             Some(entry) => TopicEntry::clone(entry),
-            None => TopicEntry::without_partitions(topic, settings),
+            None => TopicEntry::without_partitions(topic, ctx.metadata.topic_settings(topic)),
         };
         let mut is_changed = entry.partitions.len() != topic.partitions.len();
         entry
