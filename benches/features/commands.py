@@ -15,8 +15,8 @@ def command(words: str, more: Arguments = lambda side, size: [], has_peer: bool 
         return cost_of(lambda: run(side.binary, *arguments) if is_offline else side.command(*arguments)).seconds
 
     name = "_".join(word for word in words.split()[:2] if word[0] != "-")
-    compared = ("the same command with Kafka", Peer.KAFKA) if has_peer else ()
-    return Task(f"command_{name}", measure, SIZES, "items", "s", *compared, fixture=POPULATED)
+    compared, peer = ("the same command with Kafka", Peer.KAFKA) if has_peer else ("no peer", None)
+    return Task(f"command_{name}", measure, SIZES, "items", "s", compared, peer, fixture=POPULATED)
 
 
 def new_groups(side: Side, size: int) -> list[object]:

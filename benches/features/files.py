@@ -63,5 +63,6 @@ FILES = Fixture()
 TASKS = [
     Task("export", export, (30, 300), "MB", "CPU s", *TAR, FILES),
     Task("import", import_, (30, 300), "MB", "CPU s", *TAR, FILES),
-    Task("restore", restore, (30, 300), "MB", "CPU s", *TAR, FILES),
+    # A backup has all topics of its broker.
+    Task("restore", restore, (30, 300), "MB", "CPU s", *TAR),
 ]

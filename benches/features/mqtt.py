@@ -18,7 +18,7 @@ STORED = {"clean": False, "session_expiry": 3600}
 WINDOW = 20
 
 
-def connect(side: Side, client_id: str = "", **options: object) -> Raw:
+def connect(side: Side, client_id: str = "", /, **options: object) -> Raw:
     client = Raw(side.mqtt)
     assert client.connect(client_id or side.new_names()[0], **options) == 0
     return client
@@ -130,7 +130,13 @@ def wills(side: Side, count: int) -> float:
     watcher = connect(side)
     watcher.subscribe(watcher.client_id)
     devices = [connect(side, will=Message(watcher.client_id, b"offline")) for _ in range(count)]
-    return cost_of(lambda: ([device.drop() for device in devices], receive(watcher, count))).seconds
+
+    def drop_all() -> None:
+        for device in devices:
+            device.drop()
+        receive(watcher, count)
+
+    return cost_of(drop_all).seconds
 
 
 def pub_lines(side: Side, count: int) -> float:

@@ -143,7 +143,7 @@ LINES = (50_000, 500_000), "lines", "s"
 TASKS = [
     Task("produce_lines", produce_lines, *LINES, *KCAT, fixture=SHARED),
     Task("produce_keyed", produce_keyed, *LINES, *KCAT, fixture=SHARED),
-    Task("produce_jsonl", produce_jsonl, *LINES, *KCAT, fixture=SHARED),
+    Task("produce_jsonl", produce_jsonl, *LINES, *KCAT, "which sends the lines without parsing them", SHARED),
     Task("produce_large", produce_large, (30, 300), "records of 1 MB", "s", *KAFKA, NO_FSYNC, SHARED),
     Task("consume_lines", functools.partial(consume, output="lines"), *LINES, *KCAT, fixture=SHARED),
     Task("consume_jsonl", functools.partial(consume, output="jsonl"), *LINES, *KCAT, fixture=SHARED),

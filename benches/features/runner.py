@@ -40,7 +40,8 @@ def measure(task: Task, sides: list[Side], size: int, runs: int) -> list[float]:
 
 def compare(tasks: list[Task], options: argparse.Namespace) -> bool:
     """Prints a row for each size of `tasks`, which share their brokers. Returns whether all reach the goals."""
-    fixture, first, is_good = tasks[0].fixture or Fixture(), {}, True
+    fixture, is_good = tasks[0].fixture or Fixture(), True
+    first: dict[str, float] = {}
     peer = None if options.baseline else next((task.peer for task in tasks if task.peer), None)
     with Launcher(options.highwater) as launcher:
         all_sides = [Side(launcher, "highwater", options.highwater, None, fixture)]

@@ -37,7 +37,7 @@ class Peer(enum.Enum):
 class Fixture:
     """Brokers that several tasks share. `fill` gives them the state for a size. The settings are only those that turn a feature on."""
 
-    fill: Callable[["Side", int], None] = lambda side, size: None
+    fill: Callable[[Side, int], None] = lambda side, size: None
     settings: dict[str, str] = field(default_factory=dict)
     kafka_settings: dict[str, str] = field(default_factory=dict)
 

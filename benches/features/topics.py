@@ -76,7 +76,8 @@ EMPTY, MANY = Fixture(), Fixture(fill_to)
 TASKS = [
     Task("topic_create", topic_create, (50, 500), "topics", "s", ONE_REQUEST, Peer.KAFKA, fixture=EMPTY),
     Task("topic_delete", topic_delete, (50, 500), "topics", "s", ONE_REQUEST, Peer.KAFKA, fixture=EMPTY),
-    Task("delete_records", delete_records, (100, 1000), "partitions", "s", "Kafka", Peer.KAFKA),
+    Task("delete_records", delete_records, (100, 1000), "partitions", "s", "Kafka", Peer.KAFKA,
+         "which stores the new start offsets up to a minute later"),
     Task("one_setting", one_setting, (600, 6000), "topics", "s for 100", "Kafka", Peer.KAFKA, fixture=MANY),
     Task("one_topic", one_topic, (600, 6000), "other topics", "s for 100", "Kafka", Peer.KAFKA, fixture=MANY),
 ]
