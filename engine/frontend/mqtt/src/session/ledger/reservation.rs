@@ -70,6 +70,7 @@ impl Ledger {
     /// The ledger as the next connection must find it: a reserved number may have been used.
     pub(crate) fn snapshot(&self) -> Self {
         let mut saved = self.clone();
+        saved.has_new_publish = false;
         plant!("qos2-reservation-not-saved" => saved.cancel_reservation());
         if let Reservation::Made(target, packet_id) = std::mem::take(&mut saved.reservation)
             && let Some(mut sequence) = self.idle_sequence(target.partition)

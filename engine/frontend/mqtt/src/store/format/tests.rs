@@ -95,12 +95,34 @@ fn progress_has_its_golden_bytes_and_every_strict_prefix_is_rejected() {
             ("b".into(), String::new(), at(&[0, 1])),
         ],
         members: vec![(5, 3)],
-        ledger,
+        ledger: ledger.snapshot(),
     };
     let bytes = progress.encode();
     check("mqtt-progress", |_| vec![line("progress", &bytes)]);
     assert_eq!(Progress::decode(&bytes), Ok(progress));
     assert!((1..bytes.len()).all(|cut| Progress::decode(&bytes.slice(..cut)).is_err()));
+}
+
+#[test]
+fn a_reserved_number_has_its_golden_bytes() {
+    let partition = TopicIdPartition::new(TopicId::NONE, 1);
+    let mut ledger = Ledger::default();
+    ledger.add_producer(partition, ProducerId(9));
+    ledger.expect_another(partition, "a");
+    ledger.reserve_after(1);
+    let mut progress = Progress {
+        ledger: ledger.snapshot(),
+        ..Progress::default()
+    };
+    let reserved = progress.encode();
+    assert_eq!(Progress::decode(&reserved).as_ref(), Ok(&progress));
+    progress.ledger.set_stored_below(partition, 1);
+    let stored = progress.encode();
+    assert_eq!(Progress::decode(&stored), Ok(progress));
+    check("mqtt-reservation", |level| {
+        let lines = [line("reserved", &reserved), line("stored", &stored)];
+        Vec::from_iter(lines.into_iter().filter(|_| level.0 >= 3))
+    });
 }
 
 #[test]
