@@ -3,7 +3,7 @@
 //! A dotted key may be bare (`log.retention.ms = 1000`), quoted, or nested in a table
 //! (`[log.retention]`); all forms name the same setting.
 
-use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use highwater_metadata::StaticSettings;
@@ -39,6 +39,14 @@ pub enum FileError {
         /// The OS error message.
         why: String,
     },
+    /// The file has another encoding.
+    #[error("{}: {why}", path.display())]
+    NotText {
+        /// The file.
+        path: PathBuf,
+        /// The line, and what to do.
+        why: String,
+    },
     /// The file is not TOML.
     #[error("{place}: not TOML: {why}{hint}")]
     NotToml {
@@ -56,7 +64,7 @@ pub enum FileError {
         place: String,
     },
     /// A value of a type that no setting accepts.
-    #[error("{place}: {key} is {found}; expected a string, an integer or a boolean")]
+    #[error("{place}: {key} is {found}; expected a string, a number or a boolean")]
     WrongType {
         /// File and line.
         place: String,
@@ -85,16 +93,23 @@ pub enum FileError {
     },
 }
 
+impl FileError {
+    pub(crate) fn of_read(path: &Path, error: &io::Error) -> Self {
+        let (path, why) = (path.to_owned(), error.to_string());
+        match error.kind() {
+            io::ErrorKind::InvalidData => Self::NotText { path, why },
+            _ => Self::Unreadable { path, why },
+        }
+    }
+}
+
 /// Reads `path`.
 ///
 /// # Errors
 /// See [`FileError`].
 pub fn read(path: &Path) -> Result<Vec<Entry>, FileError> {
-    let unreadable = |why: String| FileError::Unreadable {
-        path: path.to_owned(),
-        why,
-    };
-    let text = fs::read_to_string(path).map_err(|error| unreadable(error.to_string()))?;
+    let text = highwater_text::read(path, &['#']);
+    let text = text.map_err(|error| FileError::of_read(path, &error))?;
     let place = |at: usize| format!("{}:{}", path.display(), line_of(&text, at));
     let table = DeTable::parse(&text).map_err(|error| FileError::NotToml {
         place: place(error.span().map_or(0, |span| span.start)),
@@ -152,7 +167,7 @@ fn as_text(value: &DeValue<'_>) -> Result<String, &'static str> {
                 items.iter().map(|item| as_text(item.get_ref())).collect();
             Ok(items?.join(","))
         }
-        DeValue::Float(_) => Err("a float"),
+        DeValue::Float(number) => Ok(number.as_str().to_owned()),
         DeValue::Datetime(_) => Err("a date"),
         DeValue::Table(_) => Err("a table"),
     }
@@ -275,6 +290,8 @@ pub fn check(levels: &[Vec<LocatedSetting>]) -> Result<StaticSettings, Vec<FileE
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn file(text: &str) -> (tempfile::TempDir, PathBuf) {
@@ -329,6 +346,15 @@ mod tests {
         let (_dir, path) = file("max.connections = 9\nmax.connections.per.ip = 3\n");
         let text = read(&path).expect_err("invalid TOML").to_string();
         assert!(text.contains("put it in quotes"), "{text}");
+    }
+
+    #[test]
+    fn a_decimal_number_is_valid_for_a_ratio_and_not_for_a_count() {
+        let checked = |text| check(&[read_located(&file(text).1).expect("valid TOML")]);
+        let key = "log.cleaner.min.cleanable.ratio";
+        let ratio = checked("log.cleaner.min.cleanable.ratio = 0.25").expect("it is valid");
+        assert_eq!(ratio.value(key), Some("0.25"));
+        assert!(checked("num.partitions = 2.5").is_err());
     }
 
     #[test]

@@ -8,6 +8,9 @@ use crate::kafka_settings::{self, Context, Report, properties};
 use crate::settings_environment;
 use crate::settings_file::{self, FileError, LocatedSetting};
 
+/// The file of the packaged service.
+pub const SERVICE_SETTINGS: &str = "/etc/highwater/highwater.toml";
+
 /// The settings of each source, not validated. Each source overrides those declared before it.
 pub struct Sources {
     /// The TOML file.
@@ -36,7 +39,7 @@ impl Sources {
         is_local_cluster: bool,
     ) -> Result<Self, String> {
         let read = |path: &Path| {
-            if path.extension().is_some_and(|end| end == "properties") {
+            if (path.extension()).is_some_and(|end| end.eq_ignore_ascii_case("properties")) {
                 properties::read(path).map(|entries| (Vec::new(), entries))
             } else {
                 settings_file::read_located(path).map(|entries| (entries, Vec::new()))

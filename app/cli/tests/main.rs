@@ -36,3 +36,4 @@ mod start_errors;
 mod tls;
 mod tools;
 mod transactions;
+mod typed_files;

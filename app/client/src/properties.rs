@@ -16,12 +16,8 @@ pub struct Entry {
     pub has_separator: bool,
 }
 
-/// The text of a file. One that is not UTF-8 is read as ISO 8859-1, which is Java's encoding.
-#[must_use]
-pub fn decode(bytes: Vec<u8>) -> String {
-    String::from_utf8(bytes)
-        .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect())
-}
+/// What a comment starts with.
+pub const COMMENT_MARKS: [char; 2] = ['#', '!'];
 
 /// Returns the entries of `text` in order. A backslash has no special meaning in the values of the
 /// keys `verbatim`.
@@ -29,14 +25,14 @@ pub fn decode(bytes: Vec<u8>) -> String {
 /// # Errors
 /// The line of a malformed `\u` escape.
 pub fn parse(text: &str, verbatim: &[&str]) -> Result<Vec<Entry>, usize> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let text = text.replace("\r\n", "\n");
     let lines = text.split(['\n', '\r']);
     let mut lines = lines
         .map(|line| line.trim_start_matches(WHITESPACE))
         .zip(1_usize..);
     let mut entries = Vec::new();
     while let Some((first, number)) = lines.next() {
-        if first.is_empty() || first.starts_with(['#', '!']) {
+        if first.is_empty() || first.starts_with(COMMENT_MARKS) {
             continue;
         }
         let is_verbatim = verbatim.contains(&split(first).0);
@@ -115,7 +111,7 @@ mod tests {
 
     #[test]
     fn separators_comments_and_line_ends_are_those_of_java() {
-        let text = "\u{feff}a=1\r\n  b : 2 \r! c=3\n# d=4\\\ne 5 # 6\nf\ng==h:i";
+        let text = "a=1\r\n  b : 2 \r! c=3\n# d=4\\\ne 5 # 6\nf\ng==h:i";
         let expected = [
             "1 <a> <1>",
             "2 <b> <2>",
@@ -140,10 +136,5 @@ mod tests {
         for bad in [r"C:\users", r"\u12", r"\ud83d"] {
             assert_eq!(parse(&format!("\na={bad}"), &[]).err(), Some(2), "{bad}");
         }
-    }
-
-    #[test]
-    fn a_file_that_is_not_utf_8_is_read_as_iso_8859_1() {
-        assert_eq!(decode(b"Z\xfcrich".to_vec()), "Zürich");
     }
 }

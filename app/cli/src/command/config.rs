@@ -5,7 +5,7 @@ mod running;
 
 use std::fmt::Write as _;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use highwater_metadata::settings::{
@@ -17,7 +17,7 @@ use super::failure::Failure;
 use super::output::{self, Output};
 use super::topic::key_value;
 use crate::command::terminal;
-use crate::settings_sources::Sources;
+use crate::settings_sources::{SERVICE_SETTINGS, Sources};
 use crate::units::setting::to_readable;
 
 const EXAMPLES: &str = "\
@@ -68,7 +68,8 @@ pub struct DefaultArgs {
 /// Arguments of `config check`.
 #[derive(Args)]
 pub struct CheckArgs {
-    /// The settings file, TOML or .properties; environment variables override it, as for `start`.
+    /// The settings file, TOML or .properties; environment variables override it, as for `start`
+    /// [default: /etc/highwater/highwater.toml, if the package has installed it].
     file: Option<PathBuf>,
     /// Override a setting of the file; may be repeated.
     #[arg(short, value_name = "KEY=VALUE", value_parser = key_value)]
@@ -149,7 +150,15 @@ fn changes(key: &Key) -> &'static str {
 }
 
 fn check(args: &CheckArgs) -> Result<(), Failure> {
-    let read = Sources::read_checked(args.file.as_deref(), &args.c);
+    // If it cannot be told whether the file exists, reading it reports why.
+    let packaged = Some(Path::new(SERVICE_SETTINGS)).filter(|it| it.try_exists().unwrap_or(true));
+    if args.file.is_none() {
+        output::note(&match packaged {
+            Some(path) => format!("checking {}", path.display()),
+            None => "no file is given, so only the environment and -c are checked".to_owned(),
+        });
+    }
+    let read = Sources::read_checked(args.file.as_deref().or(packaged), &args.c);
     let (sources, settings) = read.map_err(Failure::usage)?;
     let mut lines = sources.report.lines();
     let mut values = shown_configs(settings.values());

@@ -81,7 +81,7 @@ impl LoginArgs {
             None => config.identity(),
         };
         let ca = ca.as_ref().or(config.ca.as_ref());
-        Ok(Some(Tls::new(ca, identity, !config.accepts_any_host)?))
+        Ok(Some(Tls::new(ca, identity, config.server_rules)?))
     }
 
     fn sasl(&self, config: &ClientConfig, default: Mechanism) -> Result<Option<Sasl>, Failure> {

@@ -2,7 +2,6 @@
 //! about the lines of a mosquitto file.
 
 use std::fmt::Display;
-use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -29,7 +28,7 @@ pub struct ImportArgs {
 
 impl ImportArgs {
     pub(super) fn read(&self) -> Result<String, Failure> {
-        fs::read_to_string(&self.file).map_err(|error| {
+        highwater_text::read(&self.file, &['#']).map_err(|error| {
             Failure::usage(format!("cannot read {}: {error}.", self.file.display()))
         })
     }

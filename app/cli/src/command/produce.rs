@@ -15,7 +15,7 @@ use highwater_protocol_kafka::batch::Codec;
 use super::Bootstrap;
 use super::aliases::TopicArg;
 use super::failure::Failure;
-use super::lines::Lines;
+use super::lines::{Content, Lines};
 use super::output::{self, Output};
 use super::topic::key_value;
 use crate::units;
@@ -180,7 +180,10 @@ struct Stopped {
 
 impl Session<'_> {
     fn send_all(&mut self) -> Result<(), Stopped> {
-        let mut lines = Lines::of_stdin();
+        let mut lines = Lines::of_stdin(match self.args.input {
+            Input::Lines | Input::Jsonl => Content::Text,
+            Input::Binary => Content::Binary,
+        });
         let Some(first) = lines.next() else {
             return Ok(());
         };

@@ -160,7 +160,7 @@ fn publish_one(publisher: &mut Publisher<'_>, payload: &[u8]) -> Result<(), Fail
 }
 
 fn publish_lines(publisher: &mut Publisher<'_>) -> Result<(), Failure> {
-    let mut lines = lines::Lines::of_stdin();
+    let mut lines = lines::Lines::of_stdin(lines::Content::Text);
     loop {
         // Block on the input only when no message is in flight, so that a line typed at a terminal
         // is sent, and its failure reported, at once.

@@ -1,6 +1,5 @@
 //! Reads Kafka's `server.properties`.
 
-use std::fs;
 use std::path::Path;
 
 use highwater_client::properties::{self, Entry};
@@ -8,18 +7,13 @@ use highwater_client::properties::{self, Entry};
 use super::Property;
 use crate::settings_file::FileError;
 
-/// Reads the entries of `path` in order, with values trimmed as Kafka trims them. A file that is not
-/// UTF-8 is read as ISO 8859-1, which is Java's encoding.
+/// Reads the entries of `path` in order, with values trimmed as Kafka trims them.
 ///
 /// # Errors
 /// [`FileError::Unreadable`] or [`FileError::BadEscape`].
 pub fn read(path: &Path) -> Result<Vec<Property>, FileError> {
-    let unreadable = |why: String| FileError::Unreadable {
-        path: path.to_owned(),
-        why,
-    };
-    let bytes = fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-    let text = properties::decode(bytes);
+    let text = highwater_text::read(path, &properties::COMMENT_MARKS);
+    let text = text.map_err(|error| FileError::of_read(path, &error))?;
     parse(&path.display().to_string(), &text).map_err(|line| FileError::BadEscape {
         place: format!("{}:{line}", path.display()),
     })

@@ -16,10 +16,10 @@ use crate::command::failure::Failure;
 use crate::command::topic::key_value;
 use crate::command::{CLIENT_CONFIG, output, terminal};
 use crate::settings_file;
+use crate::settings_sources::SERVICE_SETTINGS;
 use crate::settings_sources::Sources;
 
 /// What the packaged service uses.
-const SERVICE_SETTINGS: &str = "/etc/highwater/highwater.toml";
 const SERVICE_DATA_DIR: &str = "/var/lib/highwater";
 const SERVICE_USER: &str = "highwater";
 

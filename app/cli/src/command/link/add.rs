@@ -281,10 +281,12 @@ fn warn_of_plaintext(definition: &LinkDefinition, is_local_exposed: bool) {
              TLS, or run the command on a broker's machine.",
         );
     }
-    let is_plain = sasl.as_ref().is_some_and(|sasl| sasl.mechanism == "PLAIN");
+    let is_plain = sasl
+        .as_ref()
+        .is_some_and(|sasl| sasl.mechanism == "PLAIN" || sasl.oauth.is_some());
     if is_plain && tls.is_none() && !are_loopback(&definition.bootstrap) {
         output::note(
-            "warning: with PLAIN and without TLS, the link sends its password unencrypted. Use \
+            "warning: without TLS, the link sends its password or token unencrypted. Use \
              security.protocol=SASL_SSL.",
         );
     }

@@ -17,6 +17,8 @@ pub(super) enum Input {
     Lines,
     /// One JSON object per line.
     Jsonl,
+    /// Like lines, but a CR and a byte order mark are data.
+    Binary,
 }
 
 /// How lines become records, and which partitions those go to.
@@ -50,6 +52,11 @@ impl ProduceArgs {
 }
 
 impl Format {
+    /// Whether `line` stands for no record.
+    pub(super) fn skips(&self, line: &[u8]) -> bool {
+        self.input == Input::Jsonl && line.trim_ascii().is_empty()
+    }
+
     /// Parses `line` into a record and its partition. Records without a key go to the next partition in
     /// each round.
     ///
@@ -59,7 +66,7 @@ impl Format {
         let (mut record, named) = match self.input {
             Input::Jsonl => jsonl::read(&line, now_ms())
                 .map_err(|why| format!("{why}\n{}", jsonl::EXAMPLE_LINE))?,
-            Input::Lines => (self.plain(line)?, None),
+            Input::Lines | Input::Binary => (self.plain(line)?, None),
         };
         if self.key.is_some() {
             record.key.clone_from(&self.key);

@@ -13,7 +13,7 @@ use super::input::Format;
 use super::tally::Resume;
 
 /// A round is sent when one of its batches reaches the first limit, or all of them another.
-const BATCH_BYTES: usize = 256 << 10;
+const BATCH_BYTES: usize = 768 << 10;
 const ROUND_BYTES: usize = 1 << 20;
 const ROUND_RECORDS: usize = 10_000;
 
@@ -119,6 +119,10 @@ impl Collector {
                 break;
             }
             self.line_no += 1;
+            if line.as_ref().is_ok_and(|line| self.format.skips(line)) {
+                next = self.lines.try_next();
+                continue;
+            }
             let (record, partition) = match self.parse(line, round_no) {
                 Ok(parsed) => parsed,
                 Err(failure) => {
