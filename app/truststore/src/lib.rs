@@ -8,7 +8,10 @@ mod certificate;
 mod chain;
 mod server_verifier;
 mod truststore;
+mod version_1;
 
 pub use certificate::Certificate;
 pub use chain::{ChainError, Purpose};
+pub use server_verifier::ServerRules;
 pub use truststore::{InvalidEntry, Truststore};
+pub use version_1::client_identity;

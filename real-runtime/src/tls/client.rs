@@ -6,13 +6,12 @@ use std::time::Duration;
 use highwater_metadata::bridges::BridgeTls;
 use highwater_metadata::settings::TlsSettings;
 use highwater_runtime::{NetError, Reader, Writer};
-use highwater_truststore::Truststore;
+use highwater_truststore::{ServerRules, Truststore, client_identity};
 use highwater_types::LinkTls;
 use rustls::ClientConfig;
-use rustls::sign::SingleCertAndKey;
 use tokio::net::TcpStream;
 
-use super::context::{certified_key, failed};
+use super::context::{failed, unusable};
 use super::openssl_context::OpenSslContext;
 use super::pem::{Identity, PemFile, TlsFileError};
 use super::rustls_connection::RustlsConnection;
@@ -52,7 +51,7 @@ impl TlsClient {
             let context = OpenSslContext::client(&truststore, own, alpn)?;
             return Ok(Self(Config::OpenSsl(context, options)));
         }
-        let mut config = rustls_config(truststore, own, true).map_err(failed)?;
+        let mut config = rustls_config(truststore, own, ServerRules::default()).map_err(failed)?;
         config.alpn_protocols.extend(alpn.map(Vec::from));
         Ok(Self(Config::Rustls(Arc::new(config))))
     }
@@ -109,13 +108,18 @@ impl TlsClient {
 pub(super) fn rustls_config(
     truststore: Arc<Truststore>,
     own: Option<Identity<'_>>,
-    verifies_host_name: bool,
+    rules: ServerRules,
 ) -> Result<ClientConfig, TlsFileError> {
-    let builder = truststore.client_config_with(provider(), verifies_host_name);
-    Ok(match own.map(certified_key).transpose()? {
-        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
-        None => builder.with_no_client_auth(),
-    })
+    let builder = truststore.client_config_with(provider(), rules);
+    let Some(own) = own else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let identity = client_identity(
+        own.chain.certificates()?,
+        own.key.private_key()?,
+        &provider(),
+    );
+    Ok(builder.with_client_cert_resolver(identity.map_err(|error| unusable(own, error))?))
 }
 
 /// The host name or IP address in `host:port`.

@@ -344,7 +344,12 @@ impl Files {
 
 pub(super) fn certified_key(own: Identity<'_>) -> Result<CertifiedKey, TlsFileError> {
     let (chain, key) = (own.chain.certificates()?, own.key.private_key()?);
-    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
+    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| unusable(own, error))
+}
+
+/// Explains why rustls does not accept `own`.
+pub(super) fn unusable(own: Identity<'_>, error: rustls::Error) -> TlsFileError {
+    match error {
         rustls::Error::InconsistentKeys(_) => own.chain.error(
             "its first certificate does not belong to the private key; put the broker's \
              certificate first, and check that the key is its own",
@@ -358,7 +363,7 @@ pub(super) fn certified_key(own: Identity<'_>) -> Result<CertifiedKey, TlsFileEr
             "its private key is not supported; use RSA with 2048 to 4096 bits, ECDSA with P-256 \
              or P-384, or Ed25519, or {USE_OPENSSL}"
         )),
-    })
+    }
 }
 
 pub(super) fn failed(error: impl ToString) -> NetError {

@@ -36,6 +36,16 @@ pub fn http_agent(config: Config) -> Agent {
     Agent::with_parts(config, TcpConnector::default(), CachedResolver)
 }
 
+/// The failure of TLS in `error`, if it is one.
+#[must_use]
+pub fn tls_failure(error: &Error) -> Option<&rustls::Error> {
+    match error {
+        Error::Rustls(tls) => Some(tls),
+        Error::Io(io) => io.get_ref()?.downcast_ref(),
+        _ => None,
+    }
+}
+
 /// Resolves names like the other connections of the process.
 #[derive(Debug)]
 struct CachedResolver;

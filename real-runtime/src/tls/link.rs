@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use highwater_runtime::NetError;
-use highwater_truststore::{ChainError, Truststore};
+use highwater_truststore::{ChainError, ServerRules, Truststore};
 use highwater_types::LinkTls;
 use rustls::{AlertDescription as Alert, CertificateError, ClientConfig, Error, InvalidMessage};
 
 use super::client::rustls_config;
-use super::pem::{Identity, PemFile};
+use super::pem::{Identity, PemFile, parse_truststore};
 
 /// Begins the text of a [`NetError::Failed`] that a retry cannot end. That variant also carries
 /// failures that pass, such as those of DNS.
@@ -19,10 +19,7 @@ const OPTION: &str = "--client-config";
 /// The configuration for `tls`, which never includes this cluster's own certificates.
 pub(super) fn config(tls: &LinkTls) -> Result<ClientConfig, NetError> {
     let truststore = match &tls.ca {
-        Some(text) => {
-            let file = PemFile::of_text(OPTION, "the CA certificates", text);
-            file.add_to(Truststore::default()).map_err(lasting)?
-        }
+        Some(text) => parse_truststore(OPTION, text, Truststore::default()).map_err(lasting)?,
         None if tls.verifies_host_name => Truststore::system(),
         None => {
             return Err(lasting(
@@ -49,7 +46,11 @@ pub(super) fn config(tls: &LinkTls) -> Result<ClientConfig, NetError> {
         }
     };
     let own = files.as_ref().map(|(chain, key)| Identity { chain, key });
-    rustls_config(Arc::new(truststore), own, tls.verifies_host_name).map_err(lasting)
+    let rules = ServerRules {
+        verifies_host_name: tls.verifies_host_name,
+        requires_tls_1_3: tls.requires_tls_1_3,
+    };
+    rustls_config(Arc::new(truststore), own, rules).map_err(lasting)
 }
 
 fn lasting(why: impl std::fmt::Display) -> NetError {
@@ -80,7 +81,7 @@ pub(super) fn explain(error: &Error) -> String {
         ),
         Error::PeerIncompatible(_)
         | Error::AlertReceived(Alert::HandshakeFailure | Alert::ProtocolVersion) => format!(
-            "{error}. The broker must offer TLS 1.2 or 1.3 with ECDHE, and may require a client \
+            "{error}. The broker must offer ECDHE and a version in ssl.enabled.protocols, and may require a client \
              certificate (ssl.keystore.location in --client-config)"
         ),
         _ => return error.to_string(),
@@ -138,6 +139,7 @@ mod tests {
             certificate: None,
             key: None,
             verifies_host_name: true,
+            requires_tls_1_3: false,
         }
     }
 

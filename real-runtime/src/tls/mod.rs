@@ -30,8 +30,8 @@ mod tests;
 
 pub use client::TlsClient;
 pub use context::{Reload, TlsContext};
-pub use https::{http_agent, https_agent};
-pub use pem::{TlsFileError, read_truststore};
+pub use https::{http_agent, https_agent, tls_failure};
+pub use pem::{TlsFileError, parse_truststore, read_truststore};
 pub(crate) use stream::TlsStream;
 
 use std::sync::Arc;

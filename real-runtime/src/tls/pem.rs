@@ -58,6 +58,15 @@ pub fn read_truststore(
     PemFile::read(setting, path)?.add_to(base)
 }
 
+/// Adds the certificates in `text`, which is from `setting`, to `base`.
+pub fn parse_truststore(
+    setting: &'static str,
+    text: &str,
+    base: Truststore,
+) -> Result<Truststore, TlsFileError> {
+    PemFile::of_text(setting, "the CA certificates", text).add_to(base)
+}
+
 impl PemFile {
     /// PEM text that is not in a file. Errors call it `name`.
     pub(super) fn of_text(setting: &'static str, name: &str, text: &str) -> Self {
@@ -81,7 +90,10 @@ impl PemFile {
                 "{error}; check the path, and that the broker's user may read it"
             ))),
             Ok(len) if len as u64 > FILE_BYTES_MAX => Err(file.error("it is larger than 4 MiB")),
-            Ok(_) => Ok(file),
+            Ok(_) => Ok(Self {
+                content: highwater_text::without_mark(file.content),
+                ..file
+            }),
         }
     }
 

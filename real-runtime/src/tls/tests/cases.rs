@@ -5,7 +5,7 @@ use rcgen::{
     GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, date_time_ymd,
 };
 
-use self::Trusted::{AsClient, AsServer, No, WithOpenSsl, WithoutCrl, Yes};
+use self::Trusted::{AsClient, AsServer, AsVersion1, No, WithOpenSsl, WithoutCrl, Yes};
 use super::holder::{HOST, Holder, ca, expired, leaf};
 
 /// Where a chain is trusted.
@@ -17,6 +17,8 @@ pub(super) enum Trusted {
     AsServer,
     /// rustls does not support the form of the certificate.
     WithOpenSsl,
+    /// By every client of another system, and by a listener with OpenSSL.
+    AsVersion1,
     /// Only on connections that have no setting for revocation lists.
     WithoutCrl,
 }
@@ -42,7 +44,12 @@ pub(super) fn all() -> Vec<Case> {
     groups.into_iter().flatten().collect()
 }
 
-fn case(name: &'static str, entries: &[&Holder], chain: &[&Holder], trusted: Trusted) -> Case {
+pub(super) fn case(
+    name: &'static str,
+    entries: &[&Holder],
+    chain: &[&Holder],
+    trusted: Trusted,
+) -> Case {
     Case {
         name,
         truststore: entries.iter().map(|it| it.pem()).collect(),
@@ -273,6 +280,14 @@ fn usages() -> Vec<Case> {
 fn version_1() -> Vec<Case> {
     let root = Holder::version_1("root", None);
     let [issued, alone] = [Some(&root), None].map(|issuer| Holder::version_1(HOST, issuer));
+    let (middle, device) = (Holder::new("middle", Some(&root), ca), admin(&root));
+    let old = Holder::new("old", None, |params| {
+        ca(params);
+        expired(params);
+    });
+    let namesake = Holder::version_1("root", None);
+    let [lower, forged, of_leaf, second, of_old] = [&middle, &namesake, &device, &issued, &old]
+        .map(|issuer| Holder::version_1(HOST, Some(issuer)));
     vec![
         case(
             "signed by a self-signed version 1 entry",
@@ -280,8 +295,39 @@ fn version_1() -> Vec<Case> {
             &[&admin(&root)],
             Yes,
         ),
-        case("version 1", &[&root], &[&issued], WithOpenSsl),
-        case("a version 1 entry", &[&alone], &[&alone], WithOpenSsl),
+        case("version 1", &[&root], &[&issued], AsVersion1),
+        case("a version 1 entry", &[&alone], &[&alone], AsVersion1),
+        case(
+            "version 1 below an intermediate",
+            &[&root],
+            &[&lower, &middle],
+            AsVersion1,
+        ),
+        case(
+            "version 1 without its intermediate",
+            &[&root],
+            &[&lower],
+            No,
+        ),
+        case(
+            "version 1 of another CA with that name",
+            &[&root],
+            &[&forged],
+            No,
+        ),
+        case(
+            "version 1, signed by a leaf",
+            &[&root],
+            &[&of_leaf, &device],
+            No,
+        ),
+        case(
+            "version 1, signed by version 1",
+            &[&root],
+            &[&second, &issued],
+            No,
+        ),
+        case("version 1 of an expired CA", &[&old], &[&of_old], No),
         case(
             "signed by an issued version 1 entry",
             &[&issued],
