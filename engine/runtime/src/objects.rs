@@ -56,6 +56,10 @@ pub struct ObjectsConfig {
     pub access_key_id: Option<Secret>,
     /// The secret access key.
     pub secret_access_key: Option<Secret>,
+    /// Whether the bucket is a part of the host name, and not of the path.
+    pub is_virtual_hosted: bool,
+    /// The KMS key with which the server encrypts new objects.
+    pub kms_key_id: Option<String>,
     /// Whether these are the settings `backup.storage.*`, and not `remote.storage.*`.
     pub is_backup_store: bool,
     /// `backup.encryption.key`. The caller of a backend encrypts the objects.

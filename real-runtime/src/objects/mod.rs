@@ -6,6 +6,7 @@ mod directory;
 mod download;
 mod http;
 mod s3;
+mod s3_credentials;
 mod s3_error;
 #[cfg(test)]
 mod tests;

@@ -2,18 +2,20 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use highwater_metadata::settings::Kind;
 use highwater_runtime::{ObjectErrorKind, ObjectsConfig};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, Checksum};
 use object_store::path::Path;
 use object_store::{
     GetOptions, ObjectStore, ObjectStoreExt, RetryConfig, StaticCredentialProvider,
 };
 
 use super::http::Transport;
+use super::s3_credentials::LastCredentials;
 use super::s3_error::{self, KEY_SETTINGS};
 use super::{Outcome, Store, rejected};
 
@@ -25,6 +27,10 @@ const RETRY_WINDOW: Duration = Duration::from_secs(1);
 
 pub(super) struct Bucket {
     s3: AmazonS3,
+    /// Sends a checksum with each upload, which Object Lock requires and some other servers reject.
+    s3_with_checksums: AmazonS3,
+    needs_checksums: AtomicBool,
+    credentials: Arc<LastCredentials>,
     prefix: Path,
 }
 
@@ -67,7 +73,23 @@ impl Bucket {
             let endpoint = Kind::HttpUrl
                 .check(&endpoint)
                 .map_err(|why| format!("the endpoint is invalid: {why}"))?;
+            let endpoint = if config.is_virtual_hosted {
+                virtual_host(&endpoint, bucket)?
+            } else {
+                endpoint
+            };
             builder = builder.with_config(S3Endpoint, endpoint);
+        }
+        if config.is_virtual_hosted {
+            builder = builder.with_virtual_hosted_style_request(true);
+        }
+        if let Some(key_id) = &config.kms_key_id {
+            if !key_id.bytes().all(|byte| byte.is_ascii_graphic()) {
+                return Err(
+                    "remote.storage.s3.sse.kms.key.id must be an id, an ARN or an alias".into(),
+                );
+            }
+            builder = builder.with_sse_kms_encryption(key_id);
         }
         match (&config.access_key_id, &config.secret_access_key) {
             (Some(key_id), Some(secret_key)) => {
@@ -89,10 +111,20 @@ impl Bucket {
             }
             _ => return Err(format!("set both {KEY_SETTINGS}, or neither")),
         }
-        let s3 = builder.build().map_err(
-            |_| "an AWS_ environment variable has an invalid value; correct or unset it",
-        )?;
-        Ok(Self { s3, prefix })
+        let build = |builder: AmazonS3Builder| {
+            let invalid = "an AWS_ environment variable has an invalid value; correct or unset it";
+            builder.build().map_err(|_| invalid)
+        };
+        let provider = Arc::clone(build(builder.clone())?.credentials());
+        let credentials = Arc::new(LastCredentials::new(provider));
+        let builder = builder.with_credentials(credentials.clone());
+        Ok(Self {
+            s3: build(builder.clone())?,
+            s3_with_checksums: build(builder.with_checksum_algorithm(Checksum::SHA256))?,
+            needs_checksums: AtomicBool::new(false),
+            credentials,
+            prefix,
+        })
     }
 
     fn path(&self, key: &str) -> Path {
@@ -114,7 +146,7 @@ impl Bucket {
         loop {
             let outcome = tokio
                 .block_on(Box::pin(request()))
-                .map_err(|error| s3_error::explain(&error));
+                .map_err(|error| s3_error::explain(&error, self.credentials.are_stale()));
             match (outcome, backoffs.next()) {
                 (Err(ObjectErrorKind::Unavailable(_)), Some(backoff))
                     if began.elapsed() < RETRY_WINDOW =>
@@ -127,10 +159,35 @@ impl Bucket {
     }
 }
 
+/// `endpoint` with `bucket` before its host.
+fn virtual_host(endpoint: &str, bucket: &str) -> Result<String, &'static str> {
+    let (scheme, rest) = endpoint.split_once("://").expect("it was checked");
+    let host = rest.split([':', '/']).next().unwrap_or_default();
+    if host.starts_with('[') || host.parse::<std::net::Ipv4Addr>().is_ok() {
+        return Err(
+            "remote.storage.s3.addressing.style=virtual needs a host name in remote.storage.s3.endpoint",
+        );
+    }
+    Ok(format!(
+        "{scheme}://{bucket}.{}",
+        rest.trim_end_matches('/')
+    ))
+}
+
 impl Store for Bucket {
     fn put(&self, key: &str, parts: &[Bytes]) -> Outcome<()> {
         let path = self.path(key);
-        let written = self.send(async || self.s3.put(&path, parts.iter().cloned().collect()).await);
+        let put = async |s3: &AmazonS3| s3.put(&path, parts.iter().cloned().collect()).await;
+        let written = self.send(async || {
+            if !self.needs_checksums.load(Ordering::Relaxed) {
+                match put(&self.s3).await {
+                    Err(error) if s3_error::needs_checksum(&error) => {}
+                    result => return result,
+                }
+                self.needs_checksums.store(true, Ordering::Relaxed);
+            }
+            put(&self.s3_with_checksums).await
+        });
         // Some servers deny a write to a missing bucket, and give the reason only for a read.
         if let Err(ObjectErrorKind::Rejected(_)) = written
             && let Err(reason @ ObjectErrorKind::Rejected(_)) = self.get(key, Some(0..1))

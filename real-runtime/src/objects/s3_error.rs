@@ -26,6 +26,8 @@ pub(super) enum Failure {
         code: Option<String>,
         /// The bucket's region, if the server names it.
         region: Option<String>,
+        /// Whether the server demands a checksum of the body, as a bucket with Object Lock does.
+        needs_checksum: bool,
     },
 }
 
@@ -42,6 +44,11 @@ impl Failure {
             status: head.status.as_u16(),
             code,
             region,
+            // AWS has only the code InvalidRequest, and names the header in its message.
+            needs_checksum: head.status == 400
+                && ["Content-MD5", "MissingContentMD5"]
+                    .iter()
+                    .any(|it| body.contains(it)),
         }
     }
 
@@ -66,6 +73,17 @@ pub(super) fn is_past_the_end(error: &object_store::Error) -> bool {
     )
 }
 
+/// Whether an upload would be accepted with a checksum.
+pub(super) fn needs_checksum(error: &object_store::Error) -> bool {
+    matches!(
+        Failure::within(error),
+        Some(Failure::Response {
+            needs_checksum: true,
+            ..
+        })
+    )
+}
+
 pub(super) fn no_credentials(error: &object_store::Error) -> ObjectErrorKind {
     let why = Failure::within(error).map_or("unreadable token".to_owned(), Failure::to_string);
     rejected(format!(
@@ -74,8 +92,10 @@ pub(super) fn no_credentials(error: &object_store::Error) -> ObjectErrorKind {
     ))
 }
 
+/// `is_renewal_failing` is whether the credentials of a role may have expired.
+///
 /// Source: the list of error codes in the Amazon S3 API reference.
-pub(super) fn explain(error: &object_store::Error) -> ObjectErrorKind {
+pub(super) fn explain(error: &object_store::Error, is_renewal_failing: bool) -> ObjectErrorKind {
     let Some(failure) = Failure::within(error) else {
         return ObjectErrorKind::Unavailable(format!(
             "the request or the response is not valid for S3; check {ENDPOINT} and the access key id"
@@ -87,6 +107,7 @@ pub(super) fn explain(error: &object_store::Error) -> ObjectErrorKind {
             status,
             code,
             region,
+            ..
         } => (status, code.as_deref().unwrap_or_default(), region),
     };
     rejected(match (status, code) {
@@ -97,6 +118,19 @@ pub(super) fn explain(error: &object_store::Error) -> ObjectErrorKind {
                 "the server is overloaded, full or failing ({failure}); check its status"
             ));
         }
+        (403, _) | (_, "ExpiredToken" | "InvalidToken") if is_renewal_failing => {
+            return ObjectErrorKind::Unavailable(format!(
+                "the credentials of the role cannot be renewed ({failure}); check the credential \
+                 service of the instance or pod"
+            ));
+        }
+        (_, "KMS.ThrottlingException") => {
+            return ObjectErrorKind::Unavailable("KMS is overloaded; check its quota".to_owned());
+        }
+        _ if code.starts_with("KMS.") => format!(
+            "the KMS key cannot be used ({failure}); check remote.storage.s3.sse.kms.key.id and the \
+             bucket's default key"
+        ),
         (_, "NoSuchBucket" | "InvalidBucketName") => {
             "the bucket does not exist; create it, or correct the URL".to_owned()
         }
@@ -125,7 +159,8 @@ pub(super) fn explain(error: &object_store::Error) -> ObjectErrorKind {
         }
         (401 | 403, _) => format!(
             "access is denied ({failure}); check the credentials, and allow them s3:GetObject, s3:PutObject, \
-             s3:DeleteObject and s3:ListBucket"
+             s3:DeleteObject and s3:ListBucket. SSE-KMS also needs kms:GenerateDataKey and kms:Decrypt, \
+             and some servers need remote.storage.s3.addressing.style=virtual"
         ),
         _ => format!(
             "the server rejected the request ({failure}); check that {ENDPOINT} is an S3 API"
@@ -134,12 +169,7 @@ pub(super) fn explain(error: &object_store::Error) -> ObjectErrorKind {
 }
 
 fn explain_transport(error: &ureq::Error) -> ObjectErrorKind {
-    let tls = match error {
-        ureq::Error::Rustls(tls) => Some(tls),
-        ureq::Error::Io(io) => io.get_ref().and_then(|it| it.downcast_ref()),
-        _ => None,
-    };
-    match tls {
+    match crate::tls::tls_failure(error) {
         Some(rustls::Error::InvalidCertificate(why)) => rejected(format!(
             "the server's certificate is not trusted ({why}); check {ENDPOINT}, and install the CA \
              certificate or set SSL_CERT_FILE"

@@ -1,7 +1,7 @@
 //! What the contract suite does not cover: the files of a directory, and the errors of S3.
 
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
@@ -134,6 +134,7 @@ fn each_response_is_explained_without_the_servers_message() {
             "Rejected(\"the credentials are wrong",
         ),
         (403, "AccessDenied", "s3:ListBucket"),
+        (400, "KMS.NotFoundException", "sse.kms.key.id"),
         (301, "PermanentRedirect", "region to eu-west-1"),
         (400, "AuthorizationHeaderMalformed", "region to eu-west-1"),
         (503, "SlowDown", "Unavailable(\"the server is overloaded"),
@@ -154,7 +155,9 @@ fn a_server_error_is_retried_and_a_rejection_is_not() {
 
 #[test]
 fn bad_settings_are_explained_without_their_secrets() {
-    let cases: [(fn(&mut ObjectsConfig), &str); 11] = [
+    let cases: [(fn(&mut ObjectsConfig), &str); 13] = [
+        (|it| it.is_virtual_hosted = true, "needs a host name"),
+        (|it| it.kms_key_id = Some("a b".into()), "an ARN"),
         (|it| it.url = "bucket".into(), "s3://BUCKET"),
         (|it| it.url = "file://relative".into(), "s3://BUCKET"),
         (|it| it.url = "s3://host:9000/bucket".into(), "s3://BUCKET"),
@@ -181,4 +184,52 @@ fn bad_settings_are_explained_without_their_secrets() {
         change(&mut config);
         assert_mentions(read(&config), expected);
     }
+}
+
+#[test]
+fn a_virtual_host_with_object_lock_and_kms_gets_the_headers_that_it_requires() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let server = std::thread::spawn(move || {
+        [(); 3].map(|()| {
+            let (mut stream, _) = listener.accept().unwrap();
+            let mut reader = BufReader::new(&stream);
+            let lines = (&mut reader).lines().map(Result::unwrap);
+            let head: String = lines.take_while(|it| !it.is_empty()).collect();
+            reader.read_exact(&mut [0; 4]).unwrap();
+            let (status, body) = if head.contains("x-amz-checksum-sha256: ") {
+                (200, "")
+            } else {
+                (
+                    400,
+                    "<Code>InvalidRequest</Code><Message>no Content-MD5</Message>",
+                )
+            };
+            let fields = format!(
+                "ETag: e\r\nConnection: close\r\nContent-Length: {}",
+                body.len()
+            );
+            write!(stream, "HTTP/1.1 {status} X\r\n{fields}\r\n\r\n{body}").unwrap();
+            (status, head)
+        })
+    });
+    // The bucket and the endpoint together are the loopback address.
+    let config = ObjectsConfig {
+        url: "s3://127".to_owned(),
+        is_virtual_hosted: true,
+        kms_key_id: Some("alias/logs".to_owned()),
+        ..config(&format!("http://0.0.1:{port}"))
+    };
+    let bucket = Bucket::new("127", &config).unwrap();
+    for _ in 0..2 {
+        bucket.put("key", &["data".into()]).unwrap();
+    }
+    let requests = server.join().unwrap();
+    assert_eq!(requests.each_ref().map(|it| it.0), [400, 200, 200]);
+    let head = &requests[2].1;
+    assert!(head.starts_with("PUT /key "), "{head}");
+    assert!(
+        head.contains("x-amz-server-side-encryption-aws-kms-key-id: alias/logs"),
+        "{head}"
+    );
 }

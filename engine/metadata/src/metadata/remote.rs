@@ -56,7 +56,7 @@ impl Metadata {
                     .is_some_and(|tiering| tiering.uploads)
             };
             let topics = match only {
-                Some(id) => Vec::from_iter(state.topic_by_id(id)),
+                Some(id) => Vec::from_iter(state.topic_by_id(id).filter(|topic| topic.is_tiered())),
                 None => state.topics().filter(|topic| topic.is_tiered()).collect(),
             };
             let topics = topics.into_iter().filter(|topic| uploads(topic));

@@ -1,14 +1,16 @@
 //! The settings of the object store, of backups and of tiered storage.
 
 use highwater_runtime::ObjectsConfig;
+use highwater_types::ClusterLevel;
 
 use super::error::BadValue;
 use super::key::{bool, int, key, long, same};
 use super::{Key, Kind, Layers, SettingValue};
 
-/// The names of the settings of an object store: URL, endpoint, region, key id and secret key.
+/// The names of the settings of an object store: URL, endpoint, region, key id, secret key, addressing
+/// style and KMS key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StoreKeys(pub [&'static str; 5]);
+pub struct StoreKeys(pub [&'static str; 7]);
 
 /// The settings of the store for tiered records, which is also the default for backups.
 pub const TIER_STORE_KEYS: StoreKeys = StoreKeys([
@@ -17,6 +19,8 @@ pub const TIER_STORE_KEYS: StoreKeys = StoreKeys([
     "remote.storage.s3.region",
     "remote.storage.s3.access.key.id",
     "remote.storage.s3.secret.access.key",
+    "remote.storage.s3.addressing.style",
+    "remote.storage.s3.sse.kms.key.id",
 ]);
 /// The settings of the store for backups.
 pub const BACKUP_STORE_KEYS: StoreKeys = StoreKeys([
@@ -25,11 +29,18 @@ pub const BACKUP_STORE_KEYS: StoreKeys = StoreKeys([
     "backup.storage.s3.region",
     "backup.storage.s3.access.key.id",
     "backup.storage.s3.secret.access.key",
+    "backup.storage.s3.addressing.style",
+    "backup.storage.s3.sse.kms.key.id",
 ]);
 /// The setting with the key that encrypts backups.
 pub const ENCRYPTION_KEY: &str = "backup.encryption.key";
 /// The setting that forbids backups without that key.
 pub const ENCRYPTION_REQUIRED: &str = "backup.encryption.required";
+
+const VIRTUAL: &str = "virtual";
+const ADDRESSING_STYLE: Kind = Kind::Choice {
+    supported: &["path", VIRTUAL],
+};
 
 impl StoreKeys {
     /// The name of the setting with the URL.
@@ -49,7 +60,15 @@ impl StoreKeys {
         self,
         value_of: impl Fn(&'static str) -> Option<SettingValue>,
     ) -> Option<ObjectsConfig> {
-        let [url, endpoint, region, access_key_id, secret_access_key] = self.0.map(value_of);
+        let [
+            url,
+            endpoint,
+            region,
+            access_key_id,
+            secret_access_key,
+            style,
+            kms_key,
+        ] = self.0.map(value_of);
         let plain = |value: Option<SettingValue>| Some(value?.shown().to_owned());
         let secret = |value: Option<SettingValue>| value?.secret().cloned();
         Some(ObjectsConfig {
@@ -58,6 +77,8 @@ impl StoreKeys {
             region: plain(region),
             access_key_id: secret(access_key_id),
             secret_access_key: secret(secret_access_key),
+            is_virtual_hosted: plain(style).as_deref() == Some(VIRTUAL),
+            kms_key_id: plain(kms_key),
             is_backup_store: self == BACKUP_STORE_KEYS,
             encryption_key: None,
         })
@@ -68,11 +89,15 @@ impl StoreKeys {
         self,
         store: &ObjectsConfig,
     ) -> impl Iterator<Item = (&'static str, Option<&str>)> {
-        self.0.into_iter().zip([
-            Some(store.url.as_str()),
-            store.endpoint.as_deref(),
-            store.region.as_deref(),
-        ])
+        let [url, endpoint, region, _, _, style, kms_key] = self.0;
+        [
+            (url, Some(store.url.as_str())),
+            (endpoint, store.endpoint.as_deref()),
+            (region, store.region.as_deref()),
+            (style, store.is_virtual_hosted.then_some(VIRTUAL)),
+            (kms_key, store.kms_key_id.as_deref()),
+        ]
+        .into_iter()
     }
 }
 
@@ -94,9 +119,11 @@ pub(super) static BROKER: &[Key] = &[
     key("backup.interval.ms", long(0), Some("0"), "The time between the starts of two backups; 0 for no schedule. Specific to Highwater.").privileged(),
     key("backup.retention.count", int(1), Some("30"), "How many scheduled backups are kept. Those from `highwater backup create` stay until they are deleted. Specific to Highwater.").privileged(),
     key("backup.storage.s3.access.key.id", Kind::Password, None, "Like `remote.storage.s3.access.key.id`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    key("backup.storage.s3.addressing.style", ADDRESSING_STYLE, Some("path"), "Like `remote.storage.s3.addressing.style`, for `backup.storage.url`. Specific to Highwater.").privileged().level_of(|_| ClusterLevel::OTHER_SYSTEMS),
     key("backup.storage.s3.endpoint", Kind::HttpUrl, None, "Like `remote.storage.s3.endpoint`, for `backup.storage.url`. Specific to Highwater.").privileged(),
     key("backup.storage.s3.region", Kind::Text, None, "Like `remote.storage.s3.region`, for `backup.storage.url`. Specific to Highwater.").privileged(),
     key("backup.storage.s3.secret.access.key", Kind::Password, None, "Like `remote.storage.s3.secret.access.key`, for `backup.storage.url`. Specific to Highwater.").privileged(),
+    key("backup.storage.s3.sse.kms.key.id", Kind::Text, None, "Like `remote.storage.s3.sse.kms.key.id`, for `backup.storage.url`. Specific to Highwater.").privileged().level_of(|_| ClusterLevel::OTHER_SYSTEMS),
     key("backup.storage.url", Kind::StoreUrl, None, "A separate object store for backups: `s3://BUCKET/PREFIX` or `file:///DIRECTORY`. Backups in it include their own copies of the tiered records. If it is not set, backups go to `remote.storage.url`. Specific to Highwater.").privileged(),
     key("backup.verify.interval.ms", long(0), Some("0"), "How often the controller downloads and checks the newest backup; 0 for no schedule. Specific to Highwater.").privileged(),
     key("log.local.retention.bytes", long(-2), Some("-2"), "Default of the topic setting `local.retention.bytes`."),
@@ -104,9 +131,11 @@ pub(super) static BROKER: &[Key] = &[
     key("remote.log.manager.copier.thread.pool.size", Kind::Int { min: 1, max: 64 }, Some("2"), "How many partitions a broker uploads at once for tiering, and how many for a backup. Each takes up to 16 MiB of memory.").at_start(),
     key("remote.storage.delete.delay.ms", long(100), Some("3600000"), "An object is deleted once nothing has referred to it for at least this long, so that reads in progress can finish. Specific to Highwater."),
     key("remote.storage.s3.access.key.id", Kind::Password, None, "The access key id. Without it, the credentials come from the `AWS_` environment variables, or from the role of the instance or pod. Specific to Highwater.").privileged(),
+    key("remote.storage.s3.addressing.style", ADDRESSING_STYLE, Some("path"), "Whether requests go to `HOST/BUCKET`, or with `virtual` to `BUCKET.HOST`. The endpoint never has the bucket. Specific to Highwater.").privileged().level_of(|_| ClusterLevel::OTHER_SYSTEMS),
     key("remote.storage.s3.endpoint", Kind::HttpUrl, None, "The `http://` or `https://` URL of an S3-compatible server. Unset for AWS. Specific to Highwater.").privileged(),
     key("remote.storage.s3.region", Kind::Text, None, "The region of the bucket. The default is `AWS_REGION`, or else `us-east-1`. Specific to Highwater.").privileged(),
     key("remote.storage.s3.secret.access.key", Kind::Password, None, "The secret of the access key. Specific to Highwater.").privileged(),
+    key("remote.storage.s3.sse.kms.key.id", Kind::Text, None, "The id, ARN or alias of the KMS key with which S3 encrypts new objects (SSE-KMS). Without it, the default encryption of the bucket applies. Specific to Highwater.").privileged().level_of(|_| ClusterLevel::OTHER_SYSTEMS),
     key("remote.storage.url", Kind::StoreUrl, None, "Where tiered records are stored, and backups unless `backup.storage.url` is set: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` with a directory that all brokers share. Specific to Highwater.").privileged(),
 ];
 
