@@ -156,7 +156,7 @@ impl JwksSource {
         let mut json = Vec::new();
         let read = reader.take(BYTES_MAX + 1).read_to_end(&mut json);
         match read.map_err(|error| error.to_string())? as u64 {
-            0..=BYTES_MAX => Ok(json),
+            0..=BYTES_MAX => Ok(highwater_text::without_mark(json)),
             _ => Err("it is larger than 1 MiB".to_owned()),
         }
     }

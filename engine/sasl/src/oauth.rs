@@ -15,7 +15,20 @@ mod key;
 /// The message that a client sends.
 #[must_use]
 pub fn bearer_message(token: &str) -> Vec<u8> {
-    format!("n,,\x01auth=Bearer {token}\x01\x01").into_bytes()
+    extended_bearer_message(token, &[])
+}
+
+/// [`bearer_message`] with the names and values of `extensions` (KIP-342).
+#[must_use]
+pub fn extended_bearer_message(token: &str, extensions: &[(String, String)]) -> Vec<u8> {
+    let pairs = extensions
+        .iter()
+        .map(|(name, value)| format!("{name}={value}\x01"));
+    format!(
+        "n,,\x01auth=Bearer {token}\x01{}\x01",
+        String::from_iter(pairs)
+    )
+    .into_bytes()
 }
 
 /// Returns the authorization id and the token in `message`. Extensions (KIP-342) are ignored.

@@ -52,7 +52,11 @@ impl HookEndpoint {
 
     fn new(hook: &LoginHookSettings, is_insecure: bool) -> Result<Self, String> {
         let invalid = || "login.hook.url is invalid: expected https://HOST[:PORT]/PATH.".to_owned();
-        let url: Uri = hook.url.parse().map_err(|_| invalid())?;
+        let mut url: Uri = hook.url.parse().map_err(|_| invalid())?;
+        if let Some(query) = &hook.query {
+            let whole = format!("{url}?{}", query.expose().trim_start_matches('?')).parse();
+            url = whole.map_err(|_| "login.hook.query must be percent-encoded.")?;
+        }
         let (host, has_tls) = (
             url.host().ok_or_else(invalid)?,
             url.scheme_str() == Some("https"),

@@ -77,10 +77,14 @@ pub(super) static BROKER_KEYS: &[Key] = &[
     key("compression.zstd.level", ZSTD_LEVEL, Some("3"), "Default of the topic setting `compression.zstd.level`, and its upper bound if it is above 9."),
     key(
         "connections.max.idle.ms",
-        long(1),
+        long(-1),
         Some("600000"),
-        "The broker closes a connection that sends no request for this long.",
-    ),
+        "The broker closes a connection that sends no request for this long. -1 and 0 are no limit.",
+    )
+    .level_of(|value| match value {
+        "-1" | "0" => highwater_types::ClusterLevel::OTHER_SYSTEMS,
+        _ => highwater_types::ClusterLevel::FIRST,
+    }),
     key(
         "data_dir",
         Kind::Directory,
@@ -164,6 +168,7 @@ pub(super) static BROKER_KEYS: &[Key] = &[
         "How often the preferred leader check of `auto.leader.rebalance.enable` runs.",
     ),
     key("link.deletion.delay.ms", long(0), Some("3600000"), "For at least how long a mirrored topic keeps the records that its source has deleted, so that you can notice a mistake there. They are deleted within twice this time, and at once if the disk is nearly full.").level_of(|_| highwater_types::ClusterLevel::MIRRORED_DELETIONS),
+    key("link.token.files", Kind::List, None, "The files from which links may read an OAuth token. Anyone who may add a link can make the broker send them to any address.").at_start(),
     key(
         "listeners",
         Kind::Listeners,

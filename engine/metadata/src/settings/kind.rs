@@ -69,6 +69,8 @@ pub enum Kind {
     StoreUrl,
     /// The URL of a server, without credentials.
     HttpUrl,
+    /// The URL of the login hook, without credentials.
+    HookUrl,
     /// The name of a topic that is not internal; may be empty.
     TopicName,
     /// Any non-empty string.
@@ -122,7 +124,7 @@ impl Kind {
             Self::ProtocolMap | Self::PrincipalMapping => ValueType::String,
             Self::Choice { .. } | Self::Address | Self::Directory | Self::Text => ValueType::String,
             Self::List | Self::MappingRules | Self::Bridges => ValueType::List,
-            Self::Principals | Self::StoreUrl | Self::HttpUrl => ValueType::String,
+            Self::Principals | Self::StoreUrl | Self::HttpUrl | Self::HookUrl => ValueType::String,
             Self::Password | Self::Users => ValueType::Password,
         }
     }
@@ -155,7 +157,8 @@ impl Kind {
 
     /// Whether `value` is a URL with a part that may hold a password or a token.
     fn has_credentials(self, value: &str) -> bool {
-        matches!(self, Self::StoreUrl | Self::HttpUrl) && value.contains(['@', '?', '#'])
+        matches!(self, Self::StoreUrl | Self::HttpUrl | Self::HookUrl)
+            && value.contains(['@', '?', '#'])
     }
 
     /// Whether the APPEND and SUBTRACT operations of IncrementalAlterConfigs apply.
@@ -249,12 +252,15 @@ impl Kind {
             Self::StoreUrl | Self::HttpUrl if self.has_credentials(value) => {
                 Err(BadValue::Unsupported {
                     why: "it must not contain `@`, `?` or `#`; give credentials in \
-                      the settings for them: *.s3.access.key.id and *.s3.secret.access.key, or \
-                      login.hook.authorization",
+                      the settings for them: *.s3.access.key.id and *.s3.secret.access.key",
                 })
             }
+            Self::HookUrl if self.has_credentials(value) => Err(BadValue::Unsupported {
+                why: "it must not contain `@`, `?` or `#`, because it is not kept secret; put the part \
+                      after `?` into login.hook.query, and a password into login.hook.authorization",
+            }),
             Self::StoreUrl => super::remote_keys::check_store_url(value),
-            Self::HttpUrl => super::remote_keys::check_http_url(value),
+            Self::HttpUrl | Self::HookUrl => super::remote_keys::check_http_url(value),
             Self::Password => Ok(value.to_owned()),
             Self::Users => {
                 value.parse::<Users>()?;
@@ -312,7 +318,7 @@ impl Kind {
             Self::Address => "`HOST:PORT`".to_owned(),
             Self::Nodes => "comma-separated `ID@HOST:PORT`".to_owned(),
             Self::Directory | Self::Text => "text".to_owned(),
-            Self::StoreUrl | Self::HttpUrl => "URL".to_owned(),
+            Self::StoreUrl | Self::HttpUrl | Self::HookUrl => "URL".to_owned(),
             Self::List => "comma-separated list".to_owned(),
             Self::Principals => "`User:NAME`, separated by `;`".to_owned(),
             Self::Password => "secret text".to_owned(),

@@ -39,16 +39,18 @@ pub(super) static SECURITY_KEYS: &[Key] = &[
     key("login.hook.deny.cache.ms", int(0), Some("5000"),
         "How long the broker remembers that the login hook denied a login, and rejects the same login without asking again. 0 turns the cache off.").at_start(),
     key("login.hook.max.calls", int(1), Some("256"),
-        "How many calls of the login hook this broker makes at once, each on a connection of its own. They take at most an eighth of the file descriptors for clients.").at_start(),
+        "The most calls of the login hook that this broker makes at once, each on a connection of its own. It makes fewer while they time out. They take at most an eighth of the file descriptors for clients.").at_start(),
     key("login.hook.outage.cache.ms", int(0), Some("3600000"),
         "While the login hook fails, a login that it has allowed within this time, and not denied since, succeeds. It needs login.hook.allow.cache.ms above 0. 0 turns this off.").at_start(),
+    key("login.hook.query", Kind::Password, None,
+        "What follows `?` in the URL of the login hook, such as `token=SECRET`.").at_start(),
     key("login.hook.recheck.ms", int(0), Some("300000"),
         "How often the broker asks the login hook again about each client that is connected. A client that it now denies is disconnected. 0 turns this off.").at_start(),
     key("login.hook.timeout.ms", int(1), Some("5000"),
         "How long one call of the login hook may take. A call never gets more than 5/12 of `connection.authentication.timeout.ms`, which is 12.5 seconds by default.").at_start(),
     key("login.hook.truststore.location", Kind::Text, None,
         "A PEM file with the CAs that are trusted for an `https:` login hook, in place of the system's.").at_start(),
-    key("login.hook.url", Kind::HttpUrl, None,
+    key("login.hook.url", Kind::HookUrl, None,
         "The URL of an HTTP service that decides the MQTT password logins and SASL PLAIN logins of users that the broker does not know. Use the same value on all brokers.").at_start(),
     key("mqtt.acl.mode", Kind::Choice { supported: &["standard", "mosquitto"] }, Some("standard"),
         "How ACLs apply to MQTT clients. With `mosquitto`, they mean what they do in mosquitto's `acl_file`. Every subscription is then accepted, and a shared one needs no ACL on its group. An allow rule for a user overrides a deny rule for `*`. `%u` and `%c` may stand for several levels of a topic name. Use the same value on all brokers.").at_start(),
@@ -109,6 +111,8 @@ pub struct SecuritySettings {
 pub struct LoginHookSettings {
     /// `login.hook.url`.
     pub url: String,
+    /// `login.hook.query`.
+    pub query: Option<Secret>,
     /// `login.hook.authorization`.
     pub authorization: Option<Secret>,
     /// `login.hook.truststore.location`.
@@ -163,6 +167,7 @@ impl Layers<'_> {
             websocket_origins: list("mqtt.websocket.allowed.origins", ','),
             login_hook: optional("login.hook.url").map(|url| LoginHookSettings {
                 url,
+                query: self.secret("login.hook.query").cloned(),
                 authorization: self.secret("login.hook.authorization").cloned(),
                 truststore: optional("login.hook.truststore.location"),
                 timeout_ms: count("login.hook.timeout.ms"),

@@ -14,6 +14,9 @@ use super::topic_keys::LONG_MAX;
 use crate::Topic;
 use crate::mapping::{RULES_SETTING, Rules};
 
+/// Ten years, which every timer can hold.
+const UNLIMITED_IDLE_MS: u64 = 10 * 365 * 86_400_000;
+
 /// The flush interval if `log.flush.interval.ms` is unset. The key has no default, as in Kafka,
 /// because `flush.ms` would inherit it.
 const FLUSH_INTERVAL_MS: u64 = 1_000;
@@ -262,6 +265,8 @@ pub struct BrokerSettings {
     pub remote: super::RemoteSettings,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: u64,
+    /// `link.token.files`.
+    pub link_token_files: Vec<String>,
     /// `link.deletion.delay.ms`.
     pub link_deletion_delay_ms: u64,
     /// `producer.eviction.min.idle.ms`.
@@ -410,6 +415,16 @@ impl Layers<'_> {
         }
     }
 
+    /// [`BrokerSettings::durability_default`], without the cost of all other settings.
+    #[must_use]
+    pub fn durability_default(&self) -> Durability {
+        let text = |name| self.broker_value(name).expect("it has a default").value;
+        match text("log.flush.interval.messages").as_str() {
+            LONG_MAX => Durability::parse(&text("durability")),
+            _ => Durability::Fsync,
+        }
+    }
+
     /// The effective settings of this broker.
     #[must_use]
     pub fn broker_settings(&self) -> BrokerSettings {
@@ -445,16 +460,16 @@ impl Layers<'_> {
             },
             cluster_nodes: cluster_nodes.unwrap_or_default(),
             cluster_secret_file: secret_file.map(|file| file.value),
-            connections_max_idle_ms: count("connections.max.idle.ms"),
+            connections_max_idle_ms: match self.number("connections.max.idle.ms") {
+                ..=0 => UNLIMITED_IDLE_MS,
+                ms => ms.cast_unsigned(),
+            },
             consumer_groups: self.consumer_group_settings(),
             share_groups: self.share_group_settings(),
             data_dir: text("data_dir"),
             default_replication_factor: narrow(self.number("default.replication.factor")),
             delete_topic: flag("delete.topic.enable"),
-            durability_default: match text("log.flush.interval.messages").as_str() {
-                LONG_MAX => Durability::parse(&text("durability")),
-                _ => Durability::Fsync,
-            },
+            durability_default: self.durability_default(),
             fetch_bytes_max: count("fetch.max.bytes"),
             group_initial_rebalance_delay_ms: count("group.initial.rebalance.delay.ms"),
             group_session_timeout_ms_max: count("group.max.session.timeout.ms"),
@@ -564,6 +579,14 @@ impl Layers<'_> {
             slow_disk_latency_ms: count("broker.slow.disk.latency.ms"),
             slow_disk_timeout_ms: count("broker.slow.disk.timeout.ms"),
             producer_id_expiration_ms: count("producer.id.expiration.ms"),
+            link_token_files: self.broker_value("link.token.files").map_or_else(
+                Vec::new,
+                |files| {
+                    super::kind::items(&files.value)
+                        .map(str::to_owned)
+                        .collect()
+                },
+            ),
             link_deletion_delay_ms: count("link.deletion.delay.ms"),
             producer_eviction_idle_ms_min: count("producer.eviction.min.idle.ms"),
             request_bytes_max: count("socket.request.max.bytes"),

@@ -89,9 +89,25 @@ static RSA: [(Algorithm, &signature::RsaParameters); 6] = [
 impl PublicKey {
     /// The key, and the algorithms of its type.
     fn parse(json: &Value) -> Option<(Self, Vec<Algorithm>)> {
-        let bytes = |name: &str| BASE64_URL_SAFE_NO_PAD.decode(json[name].as_str()?).ok();
-        // The uncompressed form of SEC 1, 2.3.3.
-        let point = || Some([vec![4], bytes("x")?, bytes("y")?].concat());
+        // Issuers also use padding and the standard alphabet, which Kafka accepts.
+        let bytes = |name: &str| {
+            let text = json[name].as_str()?.trim_end_matches('=');
+            (BASE64_URL_SAFE_NO_PAD.decode(text.replace('+', "-").replace('/', "_"))).ok()
+        };
+        // Java's BigInteger adds a leading zero byte, and omits those of a small number.
+        let integer = |name: &str| {
+            let significant = bytes(name)?.into_iter().skip_while(|byte| *byte == 0);
+            Some(Vec::from_iter(significant))
+        };
+        // The uncompressed form of SEC 1, 2.3.3, with coordinates of `len` bytes.
+        let point = |len: usize| {
+            let mut point = vec![4];
+            for coordinate in [integer("x")?, integer("y")?] {
+                point.extend(std::iter::repeat_n(0, len.checked_sub(coordinate.len())?));
+                point.extend(coordinate);
+            }
+            Some(point)
+        };
         let curve = |name, verifier: &'static dyn signature::VerificationAlgorithm, key| {
             Some((
                 Self::Curve(UnparsedPublicKey::new(verifier, key)),
@@ -101,20 +117,20 @@ impl PublicKey {
         match (json["kty"].as_str()?, json["crv"].as_str()) {
             ("RSA", _) => {
                 let key = RsaPublicKeyComponents {
-                    n: bytes("n")?,
-                    e: bytes("e")?,
+                    n: integer("n")?,
+                    e: integer("e")?,
                 };
                 Some((Self::Rsa(key), RSA.map(|(name, _)| name).into()))
             }
             ("EC", Some("P-256")) => curve(
                 Algorithm::ES256,
                 &signature::ECDSA_P256_SHA256_FIXED,
-                point()?,
+                point(32)?,
             ),
             ("EC", Some("P-384")) => curve(
                 Algorithm::ES384,
                 &signature::ECDSA_P384_SHA384_FIXED,
-                point()?,
+                point(48)?,
             ),
             ("OKP", Some("Ed25519")) => curve(Algorithm::EdDSA, &signature::ED25519, bytes("x")?),
             _ => None,

@@ -157,3 +157,21 @@ fn a_key_verifies_only_for_its_use_and_algorithm() {
         assert_eq!(verify_sample(&samples, token), expected, "{name}: {value}");
     }
 }
+
+#[test]
+fn a_key_may_have_a_leading_zero_byte_and_padding() {
+    let mut samples: Value = serde_json::from_str(SAMPLES).unwrap();
+    for key in samples["keys"].as_array_mut().unwrap() {
+        let zeros = vec![0; usize::from(key["kty"] != "OKP")];
+        for name in ["n", "e", "x", "y"] {
+            if let Some(text) = key[name].as_str() {
+                let bytes = [zeros.clone(), BASE64.decode(text).unwrap()].concat();
+                key[name] = json!(base64::prelude::BASE64_STANDARD.encode(bytes));
+            }
+        }
+    }
+    for (algorithm, token) in samples["tokens"].as_object().unwrap() {
+        let user = verify_sample(&samples, token.as_str().unwrap());
+        assert_eq!(user.as_deref(), Ok("ann"), "{algorithm}");
+    }
+}

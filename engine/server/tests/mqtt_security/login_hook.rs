@@ -461,3 +461,49 @@ fn a_recently_allowed_client_can_reconnect_while_the_service_fails() {
         assert_eq!(connack(world, clean("kept", "a")).await, UNAVAILABLE);
     });
 }
+
+/// Serves 20 requests a second in their order, also those whose callers have given up.
+struct SmallService {
+    runtime: Runtime,
+    busy_until: Lock<Duration>,
+}
+
+impl LoginService for SmallService {
+    fn post(&self, _: Secret<Vec<u8>>) -> LocalBoxFuture<'_, Result<HookResponse, String>> {
+        let (now, mut busy_until) = (self.runtime.mono(), self.busy_until.lock());
+        *busy_until = now.max(*busy_until) + Duration::from_millis(50);
+        let delay = *busy_until - now;
+        Box::pin(async move {
+            self.runtime.sleep(delay).await;
+            let body = Secret::new(ALLOW.into());
+            Ok(HookResponse { status: 200, body })
+        })
+    }
+}
+
+#[test]
+fn a_small_service_recovers_from_a_storm_of_logins() {
+    let settings = [("login.hook.url", "http://localhost/login")];
+    with_settings(1, &settings, async |world| {
+        let service = Arc::new(SmallService {
+            runtime: world.runtime.handle(),
+            busy_until: Lock::default(),
+        });
+        world.servers[0].security().set_login_service(service);
+        let began = world.runtime.mono();
+        let devices = (0..600).map(async |index: usize| {
+            let name = format!("d{index}");
+            let machine = world.runtime.machine(100 + (index % 50) as u8);
+            while world.runtime.mono() < began + Duration::from_secs(120) {
+                let mut client = begin(&machine, clean(&name, &name)).await;
+                if client.next().await == ACCEPTED {
+                    return true;
+                }
+                world.runtime.sleep(Duration::from_secs(1)).await;
+            }
+            false
+        });
+        let results = futures_util::future::join_all(devices).await;
+        assert_eq!(results.into_iter().filter(|is_in| *is_in).count(), 600);
+    });
+}

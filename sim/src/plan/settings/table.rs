@@ -129,7 +129,7 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          login.hook.max.calls login.hook.outage.cache.ms login.hook.recheck.ms login.hook.timeout.ms
          login.hook.url", Planned),
     ("link.deletion.delay.ms", Not("only the seeds with links draw it")),
-    ("login.hook.authorization login.hook.truststore.location", Not("the simulated login hook has neither HTTP nor TLS")),
+    ("login.hook.authorization login.hook.query login.hook.truststore.location", Not("the simulated login hook has neither HTTP nor TLS")),
     // The bounds of a group's own settings.
     ("group.consumer.max.heartbeat.interval.ms group.share.max.heartbeat.interval.ms
          group.share.max.assignment.interval.ms", OneOf(&["5000"])),
@@ -163,7 +163,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
          security.inter.broker.protocol ssl.client.auth ssl.key.location ssl.keystore.location
          ssl.max.record.bytes ssl.openssl.ciphers ssl.openssl.min.version ssl.openssl.subject.format
          ssl.provider
-         ssl.crl.location ssl.principal.mapping.rules ssl.truststore.location mqtt.bridge.files.dir",
+         ssl.crl.location ssl.principal.mapping.rules ssl.truststore.location mqtt.bridge.files.dir
+         link.token.files",
         Not("TLS, OAUTHBEARER and password files are not simulated"),
     ),
     (
@@ -203,7 +204,9 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     (
         "remote.storage.s3.access.key.id remote.storage.s3.endpoint remote.storage.s3.region
          remote.storage.s3.secret.access.key backup.storage.s3.access.key.id
-         backup.storage.s3.endpoint backup.storage.s3.region backup.storage.s3.secret.access.key",
+         backup.storage.s3.endpoint backup.storage.s3.region backup.storage.s3.secret.access.key
+         remote.storage.s3.addressing.style remote.storage.s3.sse.kms.key.id
+         backup.storage.s3.addressing.style backup.storage.s3.sse.kms.key.id",
         Not("the simulated object store has no endpoint and no credentials"),
     ),
     (

@@ -9,6 +9,7 @@
 mod cache;
 mod calls;
 mod message;
+mod window;
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -20,9 +21,10 @@ use highwater_runtime::task::{LocalBoxFuture, Permit, Semaphore, timeout};
 use highwater_runtime::{Lock, LogLimiter, Runtime, warn};
 use highwater_types::{Principal, Secret, plant};
 
-use self::cache::{DecisionCache, Key};
+use self::cache::DecisionCache;
 use self::calls::{Calls, Role};
 use self::message::parse_response;
+use self::window::Window;
 use crate::Broker;
 pub use message::HookResponse;
 pub(super) use message::{Decision, HookRequest, Rejection, check_principal, is_user_name};
@@ -65,6 +67,7 @@ pub(super) struct LoginHook {
     cache: DecisionCache,
     calls: Calls,
     permits: Semaphore,
+    window: Lock<Window>,
     /// How long a login waits for its decision. The rest of its timeout is left for the exchange
     /// with the client, so that the login does not end as a failed one.
     wait_max: Duration,
@@ -85,14 +88,17 @@ impl LoginHook {
         let settings = all.security.login_hook.as_ref()?;
         let secret = [(); 4].map(|()| runtime.draw("login-hook-cache").to_le_bytes());
         let wait_max = Duration::from_millis(all.authentication_timeout_ms) * 5 / 6;
+        let call_timeout = Duration::from_millis(settings.timeout_ms).min(wait_max / 2);
+        let calls_max = broker.connections().hook_calls_max();
         Some(Self {
             runtime: runtime.clone(),
             service: OnceLock::new(),
             cache: DecisionCache::new(secret.concat(), settings, broker.limit_monitor().memory()),
             calls: Calls::default(),
-            permits: Semaphore::new(broker.connections().hook_calls_max()),
+            permits: Semaphore::new(calls_max),
+            window: Lock::new(Window::new(calls_max, call_timeout)),
             wait_max,
-            call_timeout: Duration::from_millis(settings.timeout_ms).min(wait_max / 2),
+            call_timeout,
             failure: Lock::default(),
             failure_log: LogLimiter::default(),
             overload_log: LogLimiter::default(),
@@ -118,12 +124,17 @@ impl LoginHook {
 
     /// The decision on `login` from `address`. While the service fails, a recent allow counts.
     pub(super) async fn decide(&self, login: &HookLogin, address: IpAddr) -> Option<Decision> {
-        let decision = self.ask(login, address).await.or_else(|| {
+        let during_outage = || {
             self.recent_failure()?;
-            let allowed = self
-                .cache
-                .last_allow(self.cache.key_of(login), self.runtime.mono());
-            allowed.inspect(|_| self.runtime.mark("login-hook.allowed-during-outage"))
+            (self.cache).last_allow(self.cache.key_of(login), self.runtime.mono())
+        };
+        // A failing service gets few calls, so a login that needs none does not wait long for its turn.
+        let wait_max = match during_outage() {
+            Some(_) => 2 * self.call_timeout,
+            None => self.wait_max,
+        };
+        let decision = self.ask_within(login, address, wait_max).await.or_else(|| {
+            during_outage().inspect(|_| self.runtime.mark("login-hook.allowed-during-outage"))
         });
         plant!("login-hook-allows-on-failure" => let decision = decision.or(Some(Decision::Allow {
             principal: None,
@@ -134,10 +145,7 @@ impl LoginHook {
 
     /// The service's present decision. `None` if there is none in time.
     pub(super) async fn ask(&self, login: &HookLogin, address: IpAddr) -> Option<Decision> {
-        let obtained = self.obtain(self.cache.key_of(login), login, address);
-        timeout(&self.runtime, self.wait_max, obtained)
-            .await
-            .flatten()
+        self.ask_within(login, address, self.wait_max).await
     }
 
     /// Logs that a login which the service allowed is rejected: the operator must act.
@@ -147,10 +155,26 @@ impl LoginHook {
         }
     }
 
-    async fn obtain(&self, key: Key, login: &HookLogin, address: IpAddr) -> Option<Decision> {
+    async fn ask_within(
+        &self,
+        login: &HookLogin,
+        address: IpAddr,
+        wait_max: Duration,
+    ) -> Option<Decision> {
         // A call starts only if it has its whole timeout left. Under overload, all calls would
         // otherwise start just before their logins give up, and none would finish.
-        let start_by = self.runtime.mono() + self.wait_max - self.call_timeout;
+        let start_by = self.runtime.mono() + wait_max - self.call_timeout;
+        let obtained = self.obtain(login, address, start_by);
+        timeout(&self.runtime, wait_max, obtained).await.flatten()
+    }
+
+    async fn obtain(
+        &self,
+        login: &HookLogin,
+        address: IpAddr,
+        start_by: Duration,
+    ) -> Option<Decision> {
+        let key = self.cache.key_of(login);
         loop {
             // Before the wait for a turn, so that a slow service does not delay these logins.
             if let Some(decision) = self.cache.get(key, self.runtime.mono()) {
@@ -158,9 +182,9 @@ impl LoginHook {
             }
             match self.calls.join(key) {
                 Role::Caller(call) => {
-                    let _permit = self.await_turn(address, start_by).await?;
+                    let permit = self.await_turn(address, start_by).await?;
                     // Boxed, so that it adds nothing to the logins that wait.
-                    let decision = Box::pin(self.call(login)).await;
+                    let decision = Box::pin(self.call(login, permit)).await;
                     if let Some(decision) = &decision {
                         self.cache.insert(key, decision, self.runtime.mono());
                     }
@@ -191,11 +215,20 @@ impl LoginHook {
         permit
     }
 
-    async fn call(&self, login: &HookLogin) -> Option<Decision> {
+    async fn call(&self, login: &HookLogin, permit: Permit) -> Option<Decision> {
         let (started_at, limit_ms) = (self.runtime.mono(), self.call_timeout.as_millis());
+        let turn = Turn {
+            hook: self,
+            permit: Some(permit),
+            started_at,
+        };
         let response = match self.service.get() {
             Some(service) => {
-                let posted = service.post(login.body.clone());
+                let posted = async {
+                    let response = service.post(login.body.clone()).await;
+                    turn.end(response.is_ok());
+                    response
+                };
                 let response = timeout(&self.runtime, self.call_timeout, posted).await;
                 response.unwrap_or_else(|| {
                     Err(format!(
@@ -224,6 +257,37 @@ impl LoginHook {
                 "the login hook failed: {why}; the client can retry. Check the service at \
                  login.hook.url"
             );
+        }
+    }
+}
+
+/// The permit of one call. If this is dropped, the call was abandoned.
+struct Turn<'a> {
+    hook: &'a LoginHook,
+    permit: Option<Permit>,
+    started_at: Duration,
+}
+
+impl Turn<'_> {
+    fn end(mut self, has_response: bool) {
+        if has_response {
+            self.permit = None;
+            self.hook.window.lock().on_response(self.duration());
+        }
+    }
+
+    fn duration(&self) -> Duration {
+        self.hook.runtime.mono().saturating_sub(self.started_at)
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        if let Some(permit) = self.permit.take() {
+            self.hook
+                .window
+                .lock()
+                .on_abandoned(permit, self.duration());
         }
     }
 }
