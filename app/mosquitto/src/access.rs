@@ -25,6 +25,8 @@ const ONLY_IMPORTED_USERS: &str = "A user that you add later, or that a login ho
 const ALL_CERTIFICATES: &str = "A listener has no acl_file, so each client with a certificate may use all topics. \
     Those are the ACLs of the user *certificates.";
 
+const UNSUPPORTED_HASHES: [ImportError; 2] = [ImportError::Argon2, ImportError::Scheme];
+
 const LOGIN_HOOK: &str = "login.hook.url";
 
 /// The users and the ACLs of the cluster.
@@ -219,12 +221,9 @@ fn common_rules(
 
 fn read_text(context: &mut Context<'_>, line: &Line) -> String {
     let content = context.read(line, &line.value).unwrap_or_default();
-    let text = String::from_utf8_lossy(&content);
-    let is_garbled = |(_, line): (usize, &str)| line.contains(char::REPLACEMENT_CHARACTER);
-    if password_file::lines(&text).any(is_garbled) {
-        context.stop(line, "the file is not UTF-8");
-    }
-    text.into_owned()
+    let text = highwater_text::decode(&content, &['#']);
+    let text = text.map_err(|error| context.stop(line, error.to_string()));
+    text.unwrap_or_default().into_owned()
 }
 
 fn read_users(
@@ -264,7 +263,13 @@ fn read_passwords(context: &mut Context<'_>, line: &Line) -> BTreeMap<String, Cr
         {
             Ok(credential) => _ = users.insert(name.to_owned(), credential),
             // Unlike the other invalid lines, it lets a client log in to mosquitto.
-            Err(why) if why == ImportError::Argon2.to_string() => context.lose(&place(), why),
+            Err(why)
+                if UNSUPPORTED_HASHES
+                    .iter()
+                    .any(|error| why == error.to_string()) =>
+            {
+                context.lose(&place(), why);
+            }
             Err(why) => context.report.add(&place(), Outcome::NotKept, why),
         }
     }

@@ -143,7 +143,7 @@ impl Context<'_> {
 
     /// The content of the file `path`, which `line` refers to; `None` if it cannot be read.
     pub(crate) fn read(&mut self, line: &Line, path: &str) -> Option<Vec<u8>> {
-        let content = self.source.read(path);
+        let content = self.source.read(path).map(highwater_text::without_mark);
         content
             .map_err(|error| self.stop(line, unreadable(path, &error)))
             .ok()

@@ -98,7 +98,8 @@ static DIRECTIVES: &[Directive] = &[
     row(Global, "global_max_connections", CONNECTION_LIMIT),
     row(Global, "global_max_clients", Setting("mqtt.max.sessions", COUNT)),
     row(Global, "autosave_interval autosave_on_changes", NoEffect("every message is fsynced before it is acknowledged")),
-    row(Global, "max_queued_messages max_queued_bytes", NoEffect("sessions read the log, so only mqtt.max.unread.bytes limits what waits for them")),
+    row(Global, "max_queued_messages max_queued_bytes", NotKept("no message is dropped from a queue. Above mqtt.max.unread.bytes for all \
+        sessions together, the largest session ends", "0")),
     row(Global, "log_dest log_type log_facility log_timestamp log_timestamp_format websockets_log_level connection_messages",
         NoEffect("the log goes to standard error, which the service passes to the journal")),
     row(Global, "user", NoEffect("the service runs as the user highwater")),
@@ -189,6 +190,22 @@ const ALIASES: [(&str, &str); 6] = [
 
 const SECRETS: &str =
     "remote_password local_password bridge_psk tls_engine_kpass_sha1 plugin_opt_* auth_opt_*";
+
+/// How exceeding the imported limit `name` differs from exceeding it in mosquitto, if it does.
+pub(crate) fn other_consequence(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "max_keepalive" => {
+            "an MQTT 3 client with a longer keep alive is not rejected, and keeps its own"
+        }
+        "message_size_limit" => {
+            "a larger message disconnects its publisher, which may send it again. mosquitto only drops it"
+        }
+        "global_max_clients" => {
+            "only stored sessions count, and only those of the user with the most are rejected"
+        }
+        _ => return None,
+    })
+}
 
 pub(crate) fn current_name(name: &str) -> &str {
     let alias = ALIASES.iter().find(|(old, _)| *old == name);

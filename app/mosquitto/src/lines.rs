@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::context::{Context, join, unreadable};
 use crate::directives::{self, Directive};
+use crate::password_file;
 use crate::report::{Entry, Outcome};
 
 /// A line that is neither empty nor a comment.
@@ -20,6 +21,15 @@ pub(crate) struct Line {
     pub(crate) value: String,
 }
 
+/// What a plugin does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Plugin {
+    /// `persist-sqlite` of mosquitto 2.1, which keeps the state in a database of its own.
+    Persistence,
+    /// It may decide who has access.
+    Other,
+}
+
 impl Line {
     /// The words of the value, up to a comment.
     pub(crate) fn words(&self) -> impl Iterator<Item = &str> {
@@ -30,6 +40,19 @@ impl Line {
     /// The first word of the value, which is all that mosquitto reads of a number or a boolean.
     pub(crate) fn word(&self) -> &str {
         self.words().next().unwrap_or_default()
+    }
+
+    /// The kind of plugin that it loads, if any.
+    pub(crate) fn plugin(&self) -> Option<Plugin> {
+        let loads = directives::PLUGINS.split(' ').any(|name| name == self.name);
+        let file = self.value.rsplit(['/', '\\']).next().unwrap_or_default();
+        loads.then(|| {
+            if file.replace('-', "_").contains("persist_sqlite") {
+                Plugin::Persistence
+            } else {
+                Plugin::Other
+            }
+        })
     }
 }
 
@@ -58,13 +81,15 @@ struct Reader<'a, 'c> {
 impl Reader<'_, '_> {
     fn file(&mut self, path: &str, content: &[u8]) {
         let file = self.paths.len() - 1;
-        for (number, bytes) in (1..).zip(content.split(|byte| *byte == b'\n')) {
-            let bytes = bytes.trim_ascii();
-            if bytes.is_empty() || bytes.starts_with(b"#") {
-                continue;
+        let text = match highwater_text::decode(content, &['#']) {
+            Ok(text) => text,
+            Err(error) => {
+                return (self.context.report).add(path, Outcome::Stops, error.to_string());
             }
+        };
+        for (number, text) in password_file::lines(&text) {
             let place = format!("{path}:{number}");
-            let Some(line) = self.line(place, file, bytes) else {
+            let Some(line) = self.line(place, file, text) else {
                 continue;
             };
             if line.name == "include_dir" {
@@ -75,14 +100,13 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn line(&mut self, place: String, file: usize, bytes: &[u8]) -> Option<Line> {
+    fn line(&mut self, place: String, file: usize, text: &str) -> Option<Line> {
         let report = &mut self.context.report;
-        let is_text = |text: &&str| !text.contains(|char: char| char.is_control() && char != '\t');
-        let Some(text) = str::from_utf8(bytes).ok().filter(is_text) else {
-            let why = "the line is not UTF-8, or has a control character";
+        if text.contains(|char: char| char.is_control() && char != '\t') {
+            let why = "the line has a control character";
             report.add(&place, Outcome::Stops, why.to_owned());
             return None;
-        };
+        }
         let (key, value) = text.split_once([' ', '\t']).unwrap_or((text, ""));
         let (name, value) = (directives::current_name(key), value.trim_ascii());
         let directive = directives::find(name);

@@ -6,8 +6,7 @@ mod tls;
 use highwater_metadata::acl::Identity;
 
 use crate::context::Context;
-use crate::directives::PLUGINS;
-use crate::lines::Line;
+use crate::lines::{Line, Plugin};
 use crate::sections::{Section, Sections};
 
 /// A listener of mosquitto that is imported.
@@ -67,9 +66,7 @@ pub(crate) fn translate<'a>(
     sections: &Sections<'a>,
 ) -> Vec<Listener<'a>> {
     let mut listeners = Vec::new();
-    let has_plugin = PLUGINS
-        .split(' ')
-        .any(|name| sections.global.get(name).is_some());
+    let has_plugin = sections.global.has_plugin(Plugin::Other);
     for (index, section) in sections.listeners.iter().enumerate() {
         let first_line = ["listener", "port", "bind_address"]
             .into_iter()

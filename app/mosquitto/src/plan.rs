@@ -13,6 +13,8 @@ use crate::access::Access;
 use crate::bridges::{self, Bridge};
 use crate::context::{Context, Files, Options, join, unreadable};
 use crate::database::Database;
+use crate::directives;
+use crate::lines::Plugin;
 use crate::listeners::{self, Listener, UserNames};
 use crate::report::{Outcome, Report};
 use crate::sections::{Section, Sections};
@@ -149,7 +151,12 @@ pub fn plan<'a>(
 fn translate_limits(context: &mut Context<'_>, global: &Section<'_>) {
     for (line, key, value) in global.settings(context) {
         let result = set_lower(context, key, value);
-        context.keep(line, result);
+        match directives::other_consequence(&line.name) {
+            Some(difference) => {
+                context.omit(line, format!("it becomes {result}, but {difference}"))
+            }
+            None => context.keep(line, result),
+        }
     }
     if let Some(line) = global.get("max_inflight_messages")
         && let Some(count) = context.number(line)
@@ -197,7 +204,9 @@ fn read_database<'a>(
         ["persistence", "persistence_location", "persistence_file"].map(|name| global.get(name));
     if context.flag(persistence) != Some(true) {
         let note = "mosquitto has no persistence, so there are no retained messages or sessions to import.";
-        context.notes.push(note.to_owned());
+        if !global.has_plugin(Plugin::Persistence) {
+            context.notes.push(note.to_owned());
+        }
         return Default::default();
     }
     let path = join(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::context::Context;
 use crate::directives::{Rule, Scope, Value};
-use crate::lines::Line;
+use crate::lines::{Line, Plugin};
 
 /// The lines of a configuration, by what they apply to.
 #[derive(Default)]
@@ -72,6 +72,10 @@ impl<'a> Section<'a> {
         self.lines.iter().rfind(|line| line.name == name).copied()
     }
 
+    pub(crate) fn has_plugin(&self, kind: Plugin) -> bool {
+        self.lines.iter().any(|line| line.plugin() == Some(kind))
+    }
+
     /// The lines that count among those with [`Rule::Setting`], each with its key and value.
     pub(crate) fn settings(
         &self,
@@ -107,6 +111,17 @@ impl<'a> Section<'a> {
 }
 
 fn report_fixed_rule(context: &mut Context<'_>, line: &Line) {
+    if line.plugin() == Some(Plugin::Persistence) {
+        let what =
+            "the retained messages, sessions and queues in its SQLite database cannot be imported";
+        return if context.options.salvage {
+            context.omit(line, what);
+        } else {
+            let advice = "Keep this line and add --salvage to import the rest. Then copy the retained \
+                          messages over a bridge: see docs/users/from-mosquitto.md";
+            context.stop(line, format!("{what}. {advice}"));
+        };
+    }
     let value = String::from_iter(line.words());
     match line.directive.rule {
         Rule::Translated | Rule::Setting(..) => {}

@@ -200,3 +200,43 @@ fn two_listeners_on_one_port_stop_the_import() {
         assert!(advice.is_none_or(|advice| text.contains(advice)), "{text}");
     }
 }
+
+#[test]
+fn the_state_in_a_persistence_plugin_is_not_dropped_silently() {
+    for line in [
+        "global_plugin /usr/lib/mosquitto_persist_sqlite.so",
+        "plugin_load db /opt/persist-sqlite.so",
+    ] {
+        let input = format!("{line}\nlistener 1883\nallow_anonymous true\n");
+        for (salvage, label) in [(false, "STOPS THE IMPORT"), (true, "not kept")] {
+            let report = describe(
+                input.as_bytes(),
+                &Options {
+                    salvage,
+                    ..options()
+                },
+            );
+            assert!(
+                report.contains(&format!("{label}: the retained messages")),
+                "{report}"
+            );
+            assert!(!report.contains("has no persistence"), "{report}");
+        }
+    }
+}
+
+#[test]
+fn a_limit_with_another_consequence_is_not_kept() {
+    for name in [
+        "max_keepalive",
+        "message_size_limit",
+        "global_max_clients",
+        "max_queued_messages",
+    ] {
+        let report = describe(format!("{name} 100\n").as_bytes(), &options());
+        assert!(
+            report.contains(&format!("{name} 100\n    not kept: ")),
+            "{report}"
+        );
+    }
+}

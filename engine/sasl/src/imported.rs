@@ -1,8 +1,9 @@
 //! Password hashes from mosquitto's password file, with which devices keep their passwords.
 //!
 //! ```text
-//! $6$SALT$DIGEST              SHA-512 of the password and the salt
-//! $7$ITERATIONS$SALT$DIGEST   PBKDF2 with HMAC-SHA-512
+//! $6$SALT$DIGEST                         SHA-512 of the password and the salt
+//! $7$ITERATIONS$SALT$DIGEST              PBKDF2 with HMAC-SHA-512
+//! PBKDF2$sha512$ITERATIONS$SALT$DIGEST   the same, from mosquitto-go-auth in Home Assistant's add-on
 //! ```
 
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
@@ -79,10 +80,13 @@ pub enum ImportError {
          again with `mosquitto_passwd -H sha512-pbkdf2`"
     )]
     Argon2,
+    /// The hash of a plugin, with another algorithm or length.
+    #[error("this kind of hash is not supported; set the password with `highwater user set`")]
+    Scheme,
     /// The text is not a hash.
     #[error(
-        "the password is not a $6$ or $7$ hash; `mosquitto_passwd -U` hashes a file of plain-text \
-         passwords"
+        "the password is not a $6$, $7$ or PBKDF2$sha512$ hash. If all passwords in the file are plain \
+         text, hash them with `mosquitto_passwd -U`"
     )]
     Syntax,
     /// The parameters are out of bounds.
@@ -100,7 +104,14 @@ impl ImportedHash {
         let (scheme, iterations, salt, digest) = match parts[..] {
             ["", "6", salt, digest] => (ImportedScheme::Sha512, "1", salt, digest),
             ["", "7", count, salt, digest] => (ImportedScheme::Pbkdf2Sha512, count, salt, digest),
-            ["", "argon2id", ..] => return Err(ImportError::Argon2),
+            // The digest has 64 bytes.
+            ["PBKDF2", "sha512", count, salt, digest] if digest.len() == 88 => {
+                (ImportedScheme::Pbkdf2Sha512, count, salt, digest)
+            }
+            ["", "argon2id", ..] | ["argon2", _, _, ..] => return Err(ImportError::Argon2),
+            ["PBKDF2", _, _, ..] | ["", "2a" | "2b" | "2y" | "pbkdf2-sha512", _, ..] => {
+                return Err(ImportError::Scheme);
+            }
             _ => return Err(ImportError::Syntax),
         };
         let decode = |text| BASE64.decode(text).map_err(|_| ImportError::Syntax);
@@ -144,6 +155,16 @@ mod tests {
             assert!(
                 (0..text.len()).all(|cut| ImportedHash::parse_mosquitto(&text[..cut]).is_err())
             );
+        }
+    }
+
+    #[test]
+    fn the_hashes_of_a_plugin_are_imported_or_not_taken_for_passwords() {
+        let parse = |prefix| ImportedHash::parse_mosquitto(&HASHES[1].replace("$7$", prefix));
+        let credential = Credential::from_imported(&parse("PBKDF2$sha512$").unwrap());
+        assert!(credential.unwrap().matches(b"pencil"));
+        for prefix in ["PBKDF2$sha256$", "$2b$"] {
+            assert_eq!(parse(prefix).err(), Some(ImportError::Scheme));
         }
     }
 
