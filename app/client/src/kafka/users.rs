@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_protocol_admin::{GRACE_PERIOD_TAG, PRESENT_SALT_TAG};
 use highwater_sasl::{Credential, ImportedHash, ScramHash};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -75,8 +76,9 @@ impl Client {
                 .with_salted_password(salted.into())
                 .with_unknown_tagged_fields(with_present.into_iter().collect())
         });
-        let request = atomic_request(grace_ms).with_upsertions(upsertions.into());
-        self.alter_user(&request, &format!("set the password of {user:?}"))
+        let request = atomic_request(grace_ms).with_upsertions(upsertions.to_vec());
+        let parts = upsertions.map(|one| atomic_request(grace_ms).with_upsertions(vec![one]));
+        self.alter_mechanisms(&request, &parts, &format!("set the password of {user:?}"))
     }
 
     /// Creates `users` with passwords that another broker has hashed. Only Highwater accepts this.
@@ -107,8 +109,31 @@ impl Client {
                 .with_name(StrBytes::from_string(user.to_owned()))
                 .with_mechanism(hash as i8)
         });
-        let request = atomic_request(0).with_deletions(deletions.into());
-        self.alter_user(&request, &format!("delete user {user:?}"))
+        let request = atomic_request(0).with_deletions(deletions.to_vec());
+        let parts = deletions.map(|one| atomic_request(0).with_deletions(vec![one]));
+        self.alter_mechanisms(&request, &parts, &format!("delete user {user:?}"))
+    }
+
+    /// Sends `whole`, or its `parts` to Kafka, which changes a user only once in a request.
+    fn alter_mechanisms(
+        &mut self,
+        whole: &AlterUserScramCredentialsRequest,
+        parts: &[AlterUserScramCredentialsRequest],
+        what: &str,
+    ) -> Result<(), ClientError> {
+        let is_error = |result: &Result<(), ClientError>, error: ResponseError| matches!(result, Err(ClientError::Rejected { code, .. }) if *code == error.code());
+        let mut result = self.alter_user(whole, what);
+        // The user need not have a credential for each mechanism.
+        let is_missing = |result: &_| is_error(result, ResponseError::ResourceNotFound);
+        if is_error(&result, ResponseError::DuplicateResource) || is_missing(&result) {
+            for part in parts {
+                let of_part = self.alter_user(part, what);
+                if !is_missing(&of_part) {
+                    result = Ok(of_part?);
+                }
+            }
+        }
+        result
     }
 
     /// The salt of each credential of `user`, by its mechanism's code. A response with an error has none.
