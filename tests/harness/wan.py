@@ -17,7 +17,10 @@ def start(launcher, name, port, target_port, round_trip_ms=0):
 
 
 def command(process, name):
-    """`cut` drops all bytes without an error. `heal` ends that, and resets the connections that lost bytes, as a NAT would."""
+    """`cut` drops all bytes without an error. `heal` ends that, and resets the connections that lost bytes, as a NAT would.
+
+    `lose_response` cuts the network once a request of 1,000 bytes or more has passed.
+    """
     process.send(name)
     assert process.popen.stdout.readline() == b"ok\n", f"the proxy exited at {name!r}"
 
@@ -25,11 +28,14 @@ def command(process, name):
 class Proxy:
     def __init__(self, target_port, delay_s):
         self.target_port, self.delay_s = target_port, delay_s
-        self.is_cut = False
+        self.is_cut, self.loses_response = False, False
         self.damaged = set()  # the sockets of connections that have lost bytes
 
     def cut(self):
         self.is_cut = True
+
+    def lose_response(self):
+        self.loses_response = True
 
     def heal(self):
         self.is_cut = False
@@ -61,6 +67,8 @@ class Proxy:
             if self.is_cut:
                 self.damaged |= {source, sink}
             if not data or source not in self.damaged:
+                if self.loses_response and len(data) >= 1_000 and sink.getpeername()[1] == self.target_port:
+                    self.is_cut, self.loses_response = True, False
                 in_transit.put((time.monotonic() + self.delay_s, data))
 
     def deliver(self, sink, in_transit):

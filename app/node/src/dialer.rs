@@ -2,15 +2,19 @@
 //! a renewed certificate or password needs no restart.
 
 use std::io::Read;
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::bridges::BridgeDefinition;
 use highwater_real_runtime::connect_external;
 use highwater_real_runtime::tls::{self, TlsClient};
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{NetError, NetFuture, Reader, Writer};
-use highwater_server::{BridgeDialer, Dialed, Dialer};
+use highwater_server::{BridgeDialer, Dialed, Dialer, TokenError};
 use highwater_truststore::Truststore;
-use highwater_types::{LinkTls, Secret};
+use highwater_types::{LinkSasl, LinkTls, Secret};
+
+use crate::link_tokens::LinkTokens;
 
 const SETTING: &str = "mqtt.bridges";
 
@@ -19,6 +23,7 @@ const SETTING: &str = "mqtt.bridges";
 pub(crate) struct HostDialer {
     /// `mqtt.bridge.files.dir`.
     pub(crate) files_dir: Option<String>,
+    pub(crate) tokens: Arc<LinkTokens>,
 }
 
 impl BridgeDialer for HostDialer {
@@ -52,6 +57,10 @@ impl Dialer for HostDialer {
 
     fn explain_tls(&self, error: &NetError) -> Option<String> {
         TlsClient::link_failure(error).map(str::to_owned)
+    }
+
+    fn token<'a>(&'a self, sasl: &'a LinkSasl) -> LocalBoxFuture<'a, Result<Secret, TokenError>> {
+        Box::pin(self.tokens.get(sasl))
     }
 }
 
@@ -95,6 +104,7 @@ impl HostDialer {
         let read = std::fs::File::open(&path)
             .and_then(|it| it.take(u16::MAX.into()).read_to_end(&mut password));
         read.map_err(|error| failed(format!("cannot read {path} ({SETTING}): {error}")))?;
+        let mut password = highwater_text::without_mark(password);
         password.pop_if(|it| *it == b'\n');
         password.pop_if(|it| *it == b'\r');
         Ok(Some(Secret::new(password)))

@@ -19,6 +19,7 @@ use highwater_types::BrokerId;
 
 use crate::dialer::HostDialer;
 use crate::http::Http;
+use crate::link_tokens::LinkTokens;
 use crate::listeners::{ListenerPlan, Socket};
 use crate::members::Members;
 use crate::secured::Protection;
@@ -118,7 +119,9 @@ impl Instance {
         retention_settings::store(runtime, &plan.settings).await;
         protection.store(runtime).await;
         let files_dir = server.broker().settings().mqtt_bridge_files_dir.clone();
-        let dialer = Arc::new(HostDialer { files_dir });
+        let token_files = server.broker().settings().link_token_files.clone();
+        let tokens = Arc::new(LinkTokens::new(token_files));
+        let dialer = Arc::new(HostDialer { files_dir, tokens });
         server.set_bridge_dialer(dialer.clone());
         server.links().set_dialer(dialer);
         server.set_host_names(plan.listeners.host_names.clone());

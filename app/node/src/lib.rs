@@ -22,6 +22,7 @@ mod http;
 mod info;
 mod instance;
 mod jwks;
+mod link_tokens;
 mod listeners;
 mod local_broker;
 mod local_cluster;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use highwater_types::{
-    BatchDigest, LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkProgress,
-    LinkSasl, LinkTls, LossTally, MissedOffsets, MqttLosses, NamePatterns, Offset, Omission,
-    ProducerBatches, ProducerIdAndEpoch, PullProgress, PullStop, PushProgress, ReaderLosses,
-    Secret, SourceEpoch, StateKind, StoredProgress,
+    BatchDigest, LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkOAuth,
+    LinkProgress, LinkSasl, LinkTls, LossTally, MissedOffsets, MqttLosses, NamePatterns, Offset,
+    Omission, ProducerBatches, ProducerIdAndEpoch, PullProgress, PullStop, PushProgress,
+    ReaderLosses, Secret, SourceEpoch, StateKind, StoredProgress,
 };
 
 use crate::{BadReason, Field, Input, Output, converted, fields, tagged};
@@ -101,17 +101,63 @@ fields!(LinkLogin {
     sasl: Option<LinkSasl>,
 });
 
-fields!(LinkTls {
-    ca: Option<String>,
-    certificate: Option<String>,
-    key: Option<Secret>,
-    verifies_host_name: bool,
-});
+/// Cluster level 3 adds the second bit of the flags.
+impl Field for LinkTls {
+    const LEN_MIN: usize = 4;
 
-fields!(LinkSasl {
-    mechanism: String,
-    user: String,
-    password: Secret,
+    fn put(&self, out: &mut Output) {
+        self.ca.put(out);
+        self.certificate.put(out);
+        self.key.put(out);
+        (u8::from(self.verifies_host_name) | u8::from(self.requires_tls_1_3) << 1).put(out);
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        let (ca, certificate) = Field::take(input)?;
+        let key = Field::take(input)?;
+        match u8::take(input)? {
+            flags @ 0..4 => Ok(Self {
+                ca,
+                certificate,
+                key,
+                verifies_host_name: flags & 1 != 0,
+                requires_tls_1_3: flags & 2 != 0,
+            }),
+            flags => Err(BadReason::Tag(flags)),
+        }
+    }
+}
+
+/// Cluster level 3 adds the mechanism OAUTHBEARER, which more fields follow.
+impl Field for LinkSasl {
+    const LEN_MIN: usize = 3 * String::LEN_MIN;
+
+    fn put(&self, out: &mut Output) {
+        self.mechanism.put(out);
+        self.user.put(out);
+        self.password.put(out);
+        assert_eq!(self.oauth.is_some(), self.mechanism == Self::OAUTH);
+        self.oauth.iter().for_each(|oauth| oauth.put(out));
+    }
+
+    fn take(input: &mut Input) -> Result<Self, BadReason> {
+        let mechanism = String::take(input)?;
+        Ok(Self {
+            user: Field::take(input)?,
+            password: Field::take(input)?,
+            oauth: (mechanism == Self::OAUTH)
+                .then(|| Field::take(input))
+                .transpose()?,
+            mechanism,
+        })
+    }
+}
+
+fields!(LinkOAuth {
+    url: String,
+    scope: String,
+    ca: Option<String>,
+    extensions: Vec<(String, String)>,
 });
 
 fields!(StoredProgress {

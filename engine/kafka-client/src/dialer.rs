@@ -2,12 +2,24 @@
 
 use std::time::Duration;
 
+use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{Net, NetError, NetFuture, Reader, Writer};
-use highwater_types::LinkTls;
+use highwater_types::{LinkSasl, LinkTls, Secret};
 
 const NO_TLS: &str = "this runtime has no TLS";
 
-/// Opens connections to other systems. The program supplies TLS.
+/// Why there is no OAuth token. The text has no secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// Try again later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// An operator must correct the link or the issuer's settings.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// Opens connections to other systems. The program supplies TLS and HTTP.
 pub trait Dialer: Send + Sync + 'static {
     /// Connects to `address` (`host:port`). `limit` applies separately to the DNS lookup, to the TCP
     /// handshake and to the TLS handshake.
@@ -25,6 +37,16 @@ pub trait Dialer: Send + Sync + 'static {
     /// from [`Dialer::dial`] or from the first read, where TLS 1.3 rejects a client certificate.
     fn explain_tls(&self, _error: &NetError) -> Option<String> {
         None
+    }
+
+    /// A token from the [`LinkSasl::oauth`] of `sasl`, for a login that begins now. It takes at most a few
+    /// seconds.
+    ///
+    /// # Errors
+    /// See [`TokenError`].
+    fn token<'a>(&'a self, _sasl: &'a LinkSasl) -> LocalBoxFuture<'a, Result<Secret, TokenError>> {
+        let why = "this runtime cannot get OAuth tokens".to_owned();
+        Box::pin(std::future::ready(Err(TokenError::Refused(why))))
     }
 }
 

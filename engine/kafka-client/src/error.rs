@@ -2,6 +2,7 @@
 
 use highwater_runtime::NetError;
 
+use crate::TokenError;
 use crate::session::SessionError;
 
 /// A failed connection or request. No text contains a secret.
@@ -60,10 +61,12 @@ pub enum ClientError {
     )]
     Mechanism { address: String, enabled: String },
     #[error(
-        "{address} rejected the login: {why}. Check the user name, the password and \
+        "{address} rejected the login: {why}. Check the credentials and \
          sasl.mechanism in --client-config"
     )]
     Rejected { address: String, why: String },
+    #[error("cannot get an OAuth token: {0}")]
+    Token(#[from] TokenError),
     #[error(
         "cannot authenticate the broker at {address}: {why}. Another server may be impersonating \
          it; check the address, and use TLS"
@@ -101,6 +104,7 @@ impl ClientError {
             | Self::Lost { .. }
             | Self::TimedOut { .. }
             | Self::TooLarge { .. }
+            | Self::Token(TokenError::Unavailable(_))
             | Self::Protocol { .. } => true,
             Self::NoAddress
             | Self::Tls { .. }
@@ -110,6 +114,7 @@ impl ClientError {
             | Self::NoSasl { .. }
             | Self::Mechanism { .. }
             | Self::Rejected { .. }
+            | Self::Token(TokenError::Refused(_))
             | Self::Unverified { .. }
             | Self::Unsupported { .. } => false,
         }

@@ -21,5 +21,5 @@ mod tests;
 pub use client::{Client, ClientOptions};
 pub use cluster::{Cluster, METADATA_MAX, Partition, Topic, broker_address, metadata_request};
 pub use connection::Connection;
-pub use dialer::Dialer;
+pub use dialer::{Dialer, TokenError};
 pub use error::ClientError;

@@ -23,6 +23,6 @@ mod requests;
 mod status;
 mod uncopied;
 
-pub use highwater_kafka_client::Dialer;
+pub use highwater_kafka_client::{Dialer, TokenError};
 pub use links::Links;
 pub use uncopied::{Uncopied, missed_offsets};

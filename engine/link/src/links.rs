@@ -78,6 +78,12 @@ impl Links {
         running.iter().map(|link| link.report()).collect()
     }
 
+    /// The records that the link `id` has sent again from this broker, and that may have arrived twice.
+    #[must_use]
+    pub fn possible_repeat_count(&self, id: LinkId) -> u64 {
+        (self.context(id)).map_or(0, |link| link.status.possible_repeat_count())
+    }
+
     /// The link `id`, if it runs on this broker.
     pub(crate) fn context(&self, id: LinkId) -> Option<Arc<LinkContext>> {
         self.running.lock().get(&id).cloned()

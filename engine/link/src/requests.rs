@@ -22,7 +22,7 @@ use crate::peer::{
     SkipAllAtLeader, SkipAtLeader, StoreLinkProgress,
 };
 use crate::push::Scope;
-use crate::{Links, mirror, push, remote};
+use crate::{Links, mirror, pull, push, remote};
 
 /// How long `link add` tries the other cluster before it adds the link without a result.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -158,11 +158,15 @@ impl Links {
         check_patterns(&request.definition)?;
         let dialer = Arc::clone(&self.dialer.lock());
         let client = remote::new_client(&self.broker, dialer, &self.memory, &request.definition);
-        let probe = timeout(
-            self.broker.runtime(),
-            PROBE_TIMEOUT,
-            client.metadata(Some(&[]), false),
-        );
+        let check_versions = if request.definition.is_push() {
+            push::check_versions
+        } else {
+            pull::check_versions
+        };
+        let probe = timeout(self.broker.runtime(), PROBE_TIMEOUT, async {
+            let cluster = client.metadata(Some(&[]), false).await?;
+            check_versions(&client.any_connection().await?).map(|()| cluster)
+        });
         let (remote_cluster_id, failure) = match probe.await {
             Some(Ok(cluster)) => (Some(remote::cluster_id(&cluster)), None),
             Some(Err(error)) if error.is_transient() => (None, Some(error.to_string())),

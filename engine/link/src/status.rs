@@ -44,6 +44,7 @@ pub(crate) struct StatusBoard {
     failure_log: LogLimiter,
     problem_log: LogLimiter,
     missed_log: LogLimiter,
+    repeat_log: LogLimiter,
     state: Lock<State>,
 }
 
@@ -55,6 +56,7 @@ struct State {
     record_count: u64,
     wire_bytes: u64,
     looped_count: u64,
+    possible_repeat_count: u64,
     partitions: Vec<PartitionLinkStatus>,
     topic_problems: Vec<(String, LinkProblem)>,
     groups: Vec<GroupLinkStatus>,
@@ -72,6 +74,7 @@ impl StatusBoard {
             failure_log: LogLimiter::default(),
             problem_log: LogLimiter::default(),
             missed_log: LogLimiter::default(),
+            repeat_log: LogLimiter::default(),
             state: Lock::default(),
         }
     }
@@ -114,6 +117,24 @@ impl StatusBoard {
     /// Counts records that were not pushed, because they had already been in the other cluster.
     pub(crate) fn count_looped(&self, record_count: u64) {
         self.state.lock().looped_count += record_count;
+    }
+
+    /// Counts records that are sent to the remote `topic` again, although it may have them and may not
+    /// recognize them.
+    pub(crate) fn count_possible_repeats(&self, topic: &str, count: usize, why: &str) {
+        self.state.lock().possible_repeat_count += count as u64;
+        if self.repeat_log.allows(self.runtime.mono()) {
+            warn!(
+                self.runtime,
+                "link {}: {count} records may arrive twice in {topic}, because it cannot tell whether \
+                 an earlier attempt has stored them: {why}",
+                self.name
+            );
+        }
+    }
+
+    pub(crate) fn possible_repeat_count(&self) -> u64 {
+        self.state.lock().possible_repeat_count
     }
 
     /// Replaces the partitions that this broker leads. Call it once a tick.

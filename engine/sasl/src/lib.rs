@@ -26,6 +26,7 @@ pub use mechanism::Mechanism;
 pub use mock::{HashProfile, MockKey};
 pub use oauth::{
     Jwks, JwksError, Token, TokenError, TokenKey, TokenRules, as_jwt, bearer_message, bearer_token,
+    extended_bearer_message,
 };
 pub use plain::{plain_login, plain_message};
 pub use scram::{ClientFirst, ScramClient, ScramServer, ServerSignature};

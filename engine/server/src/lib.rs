@@ -15,7 +15,7 @@ pub mod peer;
 
 pub use highwater_frontend_kafka::{RequestSpawner, RequestTask};
 pub use highwater_frontend_mqtt::{BridgeDialer, Dialed};
-pub use highwater_link::{Dialer, Links};
+pub use highwater_link::{Dialer, Links, TokenError};
 
 use std::future::poll_fn;
 use std::rc::Rc;

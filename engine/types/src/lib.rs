@@ -64,7 +64,8 @@ pub use inventory::{CopyMethod, Coverage, Omission, StateKind};
 pub use isr_change::IsrChange;
 pub use knob::{Knob, KnobValue, override_knobs};
 pub use link::{
-    Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkSasl, LinkTls, NamePatterns,
+    Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkOAuth, LinkSasl, LinkTls,
+    NamePatterns,
 };
 pub use link_progress::{
     BatchDigest, LinkProgress, ProducerBatches, PullProgress, PullStop, PushProgress, SourceEpoch,

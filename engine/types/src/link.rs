@@ -80,17 +80,48 @@ pub struct LinkTls {
     pub key: Option<Secret>,
     /// Whether a broker's certificate must name its host. If not, `ca` is required.
     pub verifies_host_name: bool,
+    /// Whether TLS 1.2 is refused.
+    pub requires_tls_1_3: bool,
 }
 
 /// The SASL credentials of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkSasl {
-    /// `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
     pub mechanism: String,
-    /// The user name.
+    /// The user name, or the client id at a token endpoint.
     pub user: String,
-    /// The password.
+    /// The password, or the client secret.
     pub password: Secret,
+    /// Present exactly for `OAUTHBEARER`.
+    pub oauth: Option<LinkOAuth>,
+}
+
+/// Where a link gets its OAuth tokens.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LinkOAuth {
+    /// A token endpoint for client credentials, or the `file:` URL of a token on each broker.
+    pub url: String,
+    /// The scope to ask for; may be empty.
+    pub scope: String,
+    /// The CAs of the endpoint as PEM; `None` for the system's.
+    pub ca: Option<String>,
+    /// The names and values that are sent with the token (KIP-342).
+    pub extensions: Vec<(String, String)>,
+}
+
+impl LinkSasl {
+    /// The mechanism that has [`LinkSasl::oauth`].
+    pub const OAUTH: &str = "OAUTHBEARER";
+}
+
+impl LinkOAuth {
+    /// The path in a `file:` URL.
+    #[must_use]
+    pub fn file(&self) -> Option<&str> {
+        let path = self.url.strip_prefix("file:")?;
+        Some(path.strip_prefix("//").unwrap_or(path))
+    }
 }
 
 impl LinkDefinition {

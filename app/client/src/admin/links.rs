@@ -184,7 +184,13 @@ fn options(definition: &LinkDefinition) -> Vec<(&'static str, String)> {
     };
     options.push(("tls", tls.to_owned()));
     let sasl = login.sasl.as_ref();
-    options.extend(sasl.map(|sasl| ("login", format!("{} with {}", sasl.user, sasl.mechanism))));
+    options.extend(sasl.map(|sasl| {
+        let file = sasl.oauth.as_ref().and_then(|oauth| oauth.file());
+        (
+            "login",
+            format!("{} with {}", file.unwrap_or(&sasl.user), sasl.mechanism),
+        )
+    }));
     options.retain(|(_, value)| !value.is_empty());
     options
 }

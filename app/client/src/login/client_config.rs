@@ -1,19 +1,23 @@
 //! The client configuration file: the properties of Kafka's Java clients, or those of librdkafka.
 
+mod oauth;
+
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use highwater_sasl::Mechanism;
-use highwater_types::{LinkLogin, LinkSasl, LinkTls, Secret};
+use highwater_truststore::ServerRules;
+use highwater_types::{LinkLogin, LinkOAuth, LinkSasl, LinkTls, Secret};
 
+use self::oauth::OAuth;
 use super::pem::{Pem, Role};
 use super::{LoginError, Tls, jaas, reason};
 use crate::properties::{self, Entry};
 
 /// Keys whose value is read as librdkafka reads it, without escapes and continuation lines. Java
 /// has none of them, except for the passwords of stores, which are not used.
-const VERBATIM: [&str; 9] = [
+const VERBATIM: [&str; 10] = [
+    "https.ca.location",
     "sasl.username",
     "sasl.password",
     "sasl.oauthbearer.client.secret",
@@ -51,15 +55,17 @@ pub struct ClientConfig {
     pub certificate: Option<Pem>,
     /// Its private key, unless that is in `certificate`.
     pub key: Option<Pem>,
-    /// Whether `ssl.endpoint.identification.algorithm` is empty or `none`. It has no effect with the
-    /// system's CAs, which sign for anyone.
-    pub accepts_any_host: bool,
+    /// From `ssl.enabled.protocols` and `ssl.endpoint.identification.algorithm`. The latter has no effect
+    /// with the system's CAs, which sign for anyone.
+    pub server_rules: ServerRules,
     /// `sasl.mechanism`.
     pub mechanism: Option<String>,
     /// `sasl.username`, or that in `sasl.jaas.config`.
     pub user: Option<String>,
     /// `sasl.password`, or that in `sasl.jaas.config`.
     pub password: Option<Secret>,
+    /// Present with the mechanism OAUTHBEARER.
+    oauth: Option<OAuth>,
     path: PathBuf,
     /// Whether the file has security settings, but no `security.protocol` to enable them.
     lacks_protocol: bool,
@@ -74,8 +80,9 @@ impl ClientConfig {
     /// # Errors
     /// [`LoginError::File`], with the number of an invalid line.
     pub fn read(path: &Path) -> Result<Self, LoginError> {
-        let bytes = fs::read(path).map_err(|error| reason(&error));
-        let config = bytes.and_then(|bytes| Self::parse(path, &properties::decode(bytes)));
+        let text = highwater_text::read(path, &properties::COMMENT_MARKS);
+        let config =
+            (text.map_err(|error| reason(&error))).and_then(|text| Self::parse(path, &text));
         config.map_err(|why| unusable(path, why))
     }
 
@@ -92,10 +99,13 @@ impl ClientConfig {
                  as `source.`, from the keys",
             ));
         }
-        let sasl = self.uses_sasl.then(|| self.link_sasl()).transpose();
+        let sasl = self.uses_sasl.then(|| match &self.oauth {
+            Some(oauth) => self.link_oauth(oauth),
+            None => self.link_sasl().map_err(|why| unusable(&self.path, why)),
+        });
         Ok(LinkLogin {
             tls: self.uses_tls.then(|| self.link_tls()).transpose()?,
-            sasl: sasl.map_err(|why| unusable(&self.path, why))?,
+            sasl: sasl.transpose()?,
         })
     }
 
@@ -117,15 +127,33 @@ impl ClientConfig {
             key: identity
                 .map(|(_, key)| key.read(Role::Key).map(Secret::new))
                 .transpose()?,
-            verifies_host_name: !self.accepts_any_host || self.ca.is_none(),
+            verifies_host_name: self.server_rules.verifies_host_name || self.ca.is_none(),
+            requires_tls_1_3: self.server_rules.requires_tls_1_3,
+        })
+    }
+
+    fn link_oauth(&self, oauth: &OAuth) -> Result<LinkSasl, LoginError> {
+        if oauth.source.url.is_empty() {
+            let why = "OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url: https://HOST/PATH for \
+                       client credentials, or file:///PATH for a token on each broker";
+            return Err(unusable(&self.path, why));
+        }
+        Tls::check(oauth.ca.as_ref(), None)?;
+        Ok(LinkSasl {
+            mechanism: LinkSasl::OAUTH.to_owned(),
+            user: oauth.client_id.clone(),
+            password: oauth.client_secret.clone(),
+            oauth: Some(LinkOAuth {
+                ca: oauth.ca.as_ref().map(|ca| ca.read(Role::Ca)).transpose()?,
+                ..oauth.source.clone()
+            }),
         })
     }
 
     fn link_sasl(&self) -> Result<LinkSasl, &'static str> {
         let name = self.mechanism.as_deref().unwrap_or("SCRAM-SHA-256");
         let mechanism = Mechanism::from_name(&name.to_ascii_uppercase())
-            .filter(|mechanism| *mechanism != Mechanism::OAuthBearer)
-            .ok_or("the sasl.mechanism of a link must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")?;
+            .ok_or("sasl.mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")?;
         let (user, password) = self.user.clone().zip(self.password.clone()).ok_or(
             "it has no user name or no password. Set sasl.jaas.config, or sasl.username and \
              sasl.password",
@@ -134,6 +162,7 @@ impl ClientConfig {
             mechanism: mechanism.name().to_owned(),
             user,
             password,
+            oauth: None,
         })
     }
 
@@ -179,13 +208,12 @@ impl ClientConfig {
                 "is not supported. Remove it to connect without it",
             ));
         }
-        if let Some(entry) = entries.get(&["ssl.enabled.protocols"])?
-            && !entry.value.contains("TLSv1.2")
-        {
-            return Err(invalid(
-                entry,
-                "must allow TLSv1.2. TLS 1.3 is used if the broker has it",
-            ));
+        if let Some(entry) = entries.get(&["ssl.enabled.protocols"])? {
+            let allows = |version| entry.value.to_ascii_lowercase().contains(version);
+            if !allows("tlsv1.2") && !allows("tlsv1.3") {
+                return Err(invalid(entry, "must allow TLSv1.2 or TLSv1.3"));
+            }
+            self.server_rules.requires_tls_1_3 = !allows("tlsv1.2");
         }
         let pem = |entry: &Entry| {
             if entry.key.ends_with(".location") {
@@ -218,9 +246,9 @@ impl ClientConfig {
         let ca = ca.filter(|entry| entry.value != "probe");
         (self.ca, self.certificate, self.key) = (ca.map(pem), certificate.map(pem), key.map(pem));
         if let Some(entry) = entries.0.get("ssl.endpoint.identification.algorithm") {
-            self.accepts_any_host = match entry.value.to_ascii_lowercase().as_str() {
-                "https" => false,
-                "" | "none" => true,
+            self.server_rules.verifies_host_name = match entry.value.to_ascii_lowercase().as_str() {
+                "https" => true,
+                "" | "none" => false,
                 _ => return Err(invalid(entry, "must be https, none or empty")),
             };
         }
@@ -231,21 +259,32 @@ impl ClientConfig {
         self.mechanism = entries.value(&["sasl.mechanism", "sasl.mechanisms"])?;
         self.user = entries.value(&["sasl.username"])?;
         self.password = entries.value(&["sasl.password"])?.map(Secret::new);
-        let Some(entry) = entries.get(&["sasl.jaas.config"])? else {
-            return Ok(());
-        };
+        let module = entries.get(&["sasl.jaas.config"])?;
+        let options = module.map(|entry| self.set_module(entry)).transpose()?;
+        if (self.mechanism.as_ref()).is_some_and(|name| name.eq_ignore_ascii_case(LinkSasl::OAUTH))
+        {
+            self.oauth = Some(OAuth::parse(entries, &options.unwrap_or_default())?);
+        }
+        Ok(())
+    }
+
+    /// Applies `sasl.jaas.config`, and returns its options.
+    fn set_module(&mut self, entry: &Entry) -> Result<BTreeMap<String, String>, String> {
         let jaas = jaas::parse(&entry.value)
             .map_err(|why| invalid(entry, &format!("is invalid: {why}")))?;
-        if self.user.is_some() && self.user != jaas.user
-            || self.password.is_some() && self.password != jaas.password
+        let user = jaas.options.get("username").cloned();
+        let password = jaas.options.get("password").cloned().map(Secret::new);
+        if self.user.is_some() && self.user != user
+            || self.password.is_some() && self.password != password
         {
             return Err(invalid(entry, "contradicts sasl.username or sasl.password"));
         }
-        (self.user, self.password) = (jaas.user, jaas.password);
-        if jaas.is_plain {
-            self.mechanism.get_or_insert_with(|| "PLAIN".to_owned());
+        (self.user, self.password) = (user, password);
+        if let Some(mechanism) = jaas.mechanism {
+            self.mechanism
+                .get_or_insert_with(|| mechanism.name().to_owned());
         }
-        Ok(())
+        Ok(jaas.options)
     }
 }
 
@@ -253,7 +292,10 @@ impl Entries {
     fn parse(text: &str) -> Result<Self, String> {
         let entries = properties::parse(text, &VERBATIM)
             .map_err(|line| format!("line {line}: \\u needs four hexadecimal digits"))?;
-        if let Some(entry) = entries.iter().find(|entry| !entry.has_separator) {
+        // For Java, a line without `=` is a key without a value. A file of only those is of another kind.
+        if let Some(entry) = entries.first()
+            && entries.iter().all(|entry| !entry.has_separator)
+        {
             return Err(format!("line {}: expected KEY=VALUE", entry.line));
         }
         Ok(Self(

@@ -2,16 +2,18 @@
 //!
 //! Source: the documentation of `javax.security.auth.login.Configuration`.
 
-use highwater_types::Secret;
+use std::collections::BTreeMap;
+
+use highwater_sasl::Mechanism;
 
 const SYNTAX: &str = "expected MODULE required username=\"NAME\" password=\"PASSWORD\";";
 
 /// One login module.
 pub(super) struct Jaas {
-    /// Whether the module is that of PLAIN.
-    pub(super) is_plain: bool,
-    pub(super) user: Option<String>,
-    pub(super) password: Option<Secret>,
+    /// The mechanism, if the module has only one.
+    pub(super) mechanism: Option<Mechanism>,
+    /// Some are secret.
+    pub(super) options: BTreeMap<String, String>,
 }
 
 #[derive(PartialEq)]
@@ -33,33 +35,30 @@ pub(super) fn parse(text: &str) -> Result<Jaas, &'static str> {
     else {
         return Err(SYNTAX);
     };
-    let is_plain = match module.rsplit('.').next() {
-        Some("PlainLoginModule") => true,
-        Some("ScramLoginModule") => false,
-        _ => return Err("only PlainLoginModule and ScramLoginModule are supported"),
+    let mechanism = match module.rsplit('.').next() {
+        Some("PlainLoginModule") => Some(Mechanism::Plain),
+        Some("OAuthBearerLoginModule") => Some(Mechanism::OAuthBearer),
+        Some("ScramLoginModule") => None,
+        _ => {
+            return Err(
+                "only PlainLoginModule, ScramLoginModule and OAuthBearerLoginModule are supported",
+            );
+        }
     };
-    let mut jaas = Jaas {
-        is_plain,
-        user: None,
-        password: None,
-    };
-    for option in options.chunks(3) {
-        let [Token::Text(key), Token::Equals, Token::Text(value)] = option else {
-            return Err(SYNTAX);
-        };
-        match key.as_str() {
-            "username" => jaas.user = Some(value.clone()),
-            "password" => jaas.password = Some(value.as_str().into()),
-            "tokenauth" if value.eq_ignore_ascii_case("true") => {
+    let options = options.chunks(3).map(|option| match option {
+        [Token::Text(key), Token::Equals, Token::Text(value)] => {
+            if key == "tokenauth" && value.eq_ignore_ascii_case("true") {
                 return Err("delegation tokens are not supported");
             }
-            _ => {}
+            Ok((key.clone(), value.clone()))
         }
-    }
-    Ok(jaas)
+        _ => Err(SYNTAX),
+    });
+    let options = options.collect::<Result<_, _>>()?;
+    Ok(Jaas { mechanism, options })
 }
 
-/// `None` if a quote is not closed.
+/// `None` if a quote or a comment is not closed.
 fn tokens(text: &str) -> Option<Vec<Token>> {
     let (mut tokens, mut letters) = (Vec::new(), text.chars().peekable());
     while let Some(first) = letters.next() {
@@ -81,6 +80,10 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
                     });
                 }
                 tokens.push(Token::Text(word));
+            }
+            '/' if letters.next_if_eq(&'/').is_some() => _ = letters.find(|letter| *letter == '\n'),
+            '/' if letters.next_if_eq(&'*').is_some() => {
+                while letters.next()? != '*' || letters.next_if_eq(&'/').is_none() {}
             }
             _ if first.is_whitespace() => {}
             _ => {

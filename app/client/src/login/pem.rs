@@ -1,7 +1,8 @@
 //! Certificates and private keys in PEM format, from a file or from the value of a property.
 
-use std::fs;
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use highwater_types::Secret;
 
@@ -16,7 +17,7 @@ const LINE_LEN: usize = 64;
 /// Where PEM text is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pem {
-    /// In this file.
+    /// In this file. CAs may also be in a directory.
     File(PathBuf),
     /// In a client configuration file.
     Property {
@@ -42,7 +43,12 @@ impl Pem {
     /// sections are left out, so a key never ends up among the certificates of its file.
     pub(super) fn read(&self, role: Role) -> Result<String, LoginError> {
         let bytes = match self {
-            Self::File(path) => fs::read(path).map_err(|error| self.error(role, reason(&error)))?,
+            Self::File(path) if role == Role::Ca && path.is_dir() => {
+                read_hashed(path).map_err(|error| self.error(role, reason(&error)))?
+            }
+            Self::File(path) => {
+                read_file(path).map_err(|error| self.error(role, reason(&error)))?
+            }
             Self::Property { text, .. } => text.expose().as_bytes().to_vec(),
         };
         let text = String::from_utf8_lossy(&bytes);
@@ -152,6 +158,33 @@ impl Pem {
             Self::Property { .. } => "FILE".to_owned(),
         }
     }
+}
+
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    fs::read(path).map(highwater_text::without_mark)
+}
+
+/// The files of `directory` that OpenSSL would use, which have names such as `9d66eef0.0`.
+fn read_hashed(directory: &Path) -> io::Result<Vec<u8>> {
+    let mut contents = BTreeSet::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_hashed = name.split_once('.').is_some_and(|(hash, number)| {
+            hash.len() == 8
+                && u32::from_str_radix(hash, 16).is_ok()
+                && number.parse::<u32>().is_ok()
+        });
+        // A link may outlive its certificate.
+        if is_hashed && path.exists() {
+            contents.insert(read_file(&path)?);
+        }
+    }
+    if contents.is_empty() {
+        let why = "the directory has no certificate under its hash; run `openssl rehash` on it";
+        return Err(io::Error::other(why));
+    }
+    Ok(Vec::from_iter(contents).join(&b'\n'))
 }
 
 /// The label and the body of each section; `None` if one is incomplete.

@@ -103,6 +103,7 @@ impl Sasl {
             mechanism: self.mechanism(),
             user,
             secret,
+            extensions: &[],
         }))
     }
 }
@@ -144,19 +145,21 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Reads a password or token: one line of UTF-8, whose line break is optional.
+/// Reads a password or token: one line of text, whose line break is optional.
 ///
 /// # Errors
 /// [`LoginError::File`], with `role` as the file's description.
 pub fn read_secret(path: &Path, role: &'static str) -> Result<Secret, LoginError> {
-    let mut text = String::new();
-    // Leaves room for a line break, and for one byte that shows that the file is too long.
-    let limit = SECRET_BYTES_MAX as u64 + 3;
-    let read = File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text));
-    let why = match (read, text.lines().collect::<Vec<_>>().as_slice()) {
-        (Err(error), _) => reason(&error),
+    let mut bytes = Vec::new();
+    // Leaves room for UTF-16 with a mark and a line break, and shows a file that is too long.
+    let limit = 2 * (SECRET_BYTES_MAX as u64 + 4);
+    let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
+    let read = read.and_then(|_| Ok(highwater_text::decode(&bytes, &[])?));
+    let lines = Vec::from_iter(read.as_deref().unwrap_or_default().lines());
+    let why = match (&read, &lines[..]) {
+        (Err(error), _) => reason(error),
         (_, [] | [""]) => "it is empty".to_owned(),
-        (_, [line]) if line.len() <= SECRET_BYTES_MAX && !line.contains('\0') => {
+        (_, [line]) if line.len() <= SECRET_BYTES_MAX => {
             return Ok(Secret::from(*line));
         }
         _ => format!("expected one line of text, of at most {SECRET_BYTES_MAX} bytes"),
@@ -202,7 +205,7 @@ mod tests {
             std::fs::write(&path, content).expect("it is writable");
             read_secret(&path, "a secret").ok()
         };
-        for content in [" a b ", " a b \n", " a b \r\n"] {
+        for content in [" a b ", " a b \n", " a b \r\n", "\u{feff} a b "] {
             assert_eq!(read(content), Some(" a b ".into()));
         }
         for content in ["", "\n", "a\nb", "a\0b", &"a".repeat(SECRET_BYTES_MAX + 1)] {

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use highwater_truststore::{ChainError, Truststore};
+use highwater_truststore::{ChainError, ServerRules, Truststore, client_identity};
 use jiff::Timestamp;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -32,7 +32,7 @@ impl Tls {
         let file = |path: &Path| Pem::File(path.to_owned());
         let identity = identity.map(|(chain, key)| (file(chain), file(key)));
         let identity = identity.as_ref().map(|(chain, key)| (chain, key));
-        Self::new(ca.map(file).as_ref(), identity, true)
+        Self::new(ca.map(file).as_ref(), identity, ServerRules::default())
     }
 
     /// Like [`Tls::load`]. Without `ca`, the host name is verified in any case.
@@ -42,15 +42,12 @@ impl Tls {
     pub fn new(
         ca: Option<&Pem>,
         identity: Option<(&Pem, &Pem)>,
-        verifies_host_name: bool,
+        mut rules: ServerRules,
     ) -> Result<Self, LoginError> {
         let truststore = ca.map_or_else(system_truststore, truststore)?;
+        rules.verifies_host_name |= ca.is_none();
         Ok(Self {
-            config: Arc::new(config(
-                truststore,
-                identity,
-                verifies_host_name || ca.is_none(),
-            )?),
+            config: Arc::new(config(truststore, identity, rules)?),
             roots: ca.map_or("the system's root certificates".to_owned(), Pem::name),
         })
     }
@@ -61,7 +58,7 @@ impl Tls {
         identity: Option<(&Pem, &Pem)>,
     ) -> Result<(), LoginError> {
         let truststore = ca.map(truststore).transpose()?.unwrap_or_default();
-        config(truststore, identity, true).map(drop)
+        config(truststore, identity, ServerRules::default()).map(drop)
     }
 
     /// Whether a client certificate is configured.
@@ -186,9 +183,9 @@ pub fn host(addr: &str) -> &str {
 fn config(
     truststore: Truststore,
     identity: Option<(&Pem, &Pem)>,
-    verifies_host_name: bool,
+    rules: ServerRules,
 ) -> Result<rustls::ClientConfig, LoginError> {
-    let builder = Arc::new(truststore).client_config_with(provider(), verifies_host_name);
+    let builder = Arc::new(truststore).client_config_with(provider(), rules);
     let Some((chain, key)) = identity else {
         return Ok(builder.with_no_client_auth());
     };
@@ -196,7 +193,8 @@ fn config(
     // The parser's message may quote the key.
     let private_key = PrivateKeyDer::from_pem_slice(key.read(Role::Key)?.as_bytes())
         .map_err(|_| key.error(Role::Key, "it is not valid PEM"))?;
-    let config = builder.with_client_auth_cert(certificates, private_key);
+    let identity = client_identity(certificates, private_key, &provider());
+    let config = identity.map(|identity| builder.with_client_cert_resolver(identity));
     config.map_err(|error| {
         key.error(
             Role::Key,

@@ -57,16 +57,21 @@ pub(super) async fn log_in(
     writer: &mut Writer,
     sasl: &LinkSasl,
 ) -> Result<(), ClientError> {
+    let token = match sasl.oauth {
+        Some(_) => Some(shared.endpoint.dialer.token(sasl).await?),
+        None => None,
+    };
     let (runtime, began) = (&shared.endpoint.runtime, shared.now());
     let mechanism =
         Mechanism::from_name(&sasl.mechanism).ok_or_else(|| ClientError::Mechanism {
             address: shared.address.clone(),
-            enabled: "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512".to_owned(),
+            enabled: "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER".to_owned(),
         })?;
     let credentials = Credentials {
         mechanism,
         user: &sasl.user,
-        secret: &sasl.password,
+        secret: token.as_ref().unwrap_or(&sasl.password),
+        extensions: sasl.oauth.as_ref().map_or(&[], |oauth| &oauth.extensions),
     };
     // In production this is a ChaCha stream, seeded by the operating system.
     let nonce = std::array::from_fn(|_| runtime.draw("kafka client nonce") as u8);

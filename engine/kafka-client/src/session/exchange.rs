@@ -3,7 +3,7 @@
 use std::mem;
 
 use highwater_sasl::{
-    Mechanism, SaslError, ScramClient, ServerSignature, bearer_message, plain_message,
+    Mechanism, SaslError, ScramClient, ServerSignature, extended_bearer_message, plain_message,
 };
 use highwater_types::Secret;
 
@@ -18,6 +18,8 @@ pub struct Credentials<'a> {
     pub user: &'a str,
     /// The password, or the token of OAUTHBEARER.
     pub secret: &'a Secret,
+    /// The extensions of OAUTHBEARER.
+    pub extensions: &'a [(String, String)],
 }
 
 /// One authentication exchange.
@@ -43,6 +45,7 @@ impl Exchange {
             mechanism,
             user,
             secret,
+            extensions,
         } = credentials;
         let (step, message) = match mechanism {
             Mechanism::Scram(hash) => {
@@ -53,7 +56,10 @@ impl Exchange {
                 Step::Outcome,
                 plain_message(user, secret.expose().as_bytes()),
             ),
-            Mechanism::OAuthBearer => (Step::Outcome, bearer_message(secret.expose().trim())),
+            Mechanism::OAuthBearer => (
+                Step::Outcome,
+                extended_bearer_message(secret.expose().trim(), extensions),
+            ),
         };
         (Self(step), message)
     }

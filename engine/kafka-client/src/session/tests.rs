@@ -100,6 +100,7 @@ fn a_server_cannot_demand_any_number_of_scram_iterations() {
         mechanism: highwater_sasl::Mechanism::ALL[1],
         user: "alice",
         secret: &"secret".into(),
+        extensions: &[],
     };
     let (mut exchange, _) = Exchange::start(credentials, [0; 24]);
     let challenge = format!("r={}x,s=c2FsdA==,i=2000000000", "A".repeat(32));

@@ -41,6 +41,7 @@ impl World {
             mechanism: mechanism.to_owned(),
             user: "alice".to_owned(),
             password: password.into(),
+            oauth: None,
         });
         let options = ClientOptions {
             bootstrap: bootstrap.iter().copied().map(address).collect(),

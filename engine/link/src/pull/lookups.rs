@@ -1,5 +1,6 @@
 //! Asks a source broker where epochs end and where logs start, for many partitions at once.
 
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use highwater_kafka_client::{ClientError, Connection};
@@ -22,6 +23,17 @@ use super::problems;
 const CONSUMER: BrokerId = BrokerId(-1);
 /// The timestamp in ListOffsets that stands for the log start offset.
 const EARLIEST: i64 = -2;
+
+const EPOCH_VERSIONS: RangeInclusive<i16> = 3..=4;
+const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 4..=7;
+
+/// Checks that the broker of `connection` has the requests without which nothing can be mirrored.
+pub(crate) fn check_versions(connection: &Connection) -> Result<(), ClientError> {
+    Fetcher::fetch_version::<()>(connection, &[])?;
+    connection.version::<ListOffsetsRequest>(LIST_OFFSETS_VERSIONS)?;
+    connection.version::<OffsetForLeaderEpochRequest>(EPOCH_VERSIONS)?;
+    Ok(())
+}
 
 /// Lookups. Each is fenced by the leader epoch (KIP-320).
 impl Fetcher<'_> {
@@ -46,7 +58,7 @@ impl Fetcher<'_> {
         let request = OffsetForLeaderEpochRequest::default()
             .with_replica_id(CONSUMER)
             .with_topics(topics.collect());
-        for topic in connection.call(&request, 3..=4).await?.topics {
+        for topic in connection.call(&request, EPOCH_VERSIONS).await?.topics {
             for found in topic.partitions {
                 let is_asked = |query| matches!(query, Query::EpochEnd(_));
                 let place = (&**topic.topic, found.partition);
@@ -85,7 +97,11 @@ impl Fetcher<'_> {
         let request = ListOffsetsRequest::default()
             .with_replica_id(CONSUMER)
             .with_topics(topics.collect());
-        for topic in connection.call(&request, 4..=7).await?.topics {
+        for topic in connection
+            .call(&request, LIST_OFFSETS_VERSIONS)
+            .await?
+            .topics
+        {
             for found in topic.partitions {
                 let is_asked = |query| query == Query::LogStart;
                 let place = (&**topic.name, found.partition_index);

@@ -26,6 +26,8 @@ mod router;
 mod suspects;
 mod tombstones;
 
+pub(crate) use lookups::check_versions;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

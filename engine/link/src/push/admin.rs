@@ -1,6 +1,7 @@
 //! The requests of a push link besides Produce: creating topics and getting a producer id.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use highwater_kafka_client::{ClientError, Topic};
@@ -17,6 +18,7 @@ use super::limits::{Limit, remote_message_bytes};
 use super::produce::describe;
 use crate::remote::{Remote, RemoteError, RemoteView};
 
+pub(super) const INIT_PRODUCER_VERSIONS: RangeInclusive<i16> = 0..=4;
 /// How long the other cluster's controller may take to create topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -222,7 +224,7 @@ pub(super) async fn init_producer(remote: &Remote) -> Result<ProducerIdAndEpoch,
         .with_transactional_id(None)
         .with_transaction_timeout_ms(i32::MAX);
     let connection = view.client.any_connection().await?;
-    let response = connection.call(&request, 0..=4).await?;
+    let response = connection.call(&request, INIT_PRODUCER_VERSIONS).await?;
     match ResponseError::try_from_code(response.error_code) {
         None if response.producer_id.0 >= 0 && response.producer_epoch >= 0 => {
             Ok(ProducerIdAndEpoch {

@@ -14,6 +14,8 @@
 //! the whole batch or its first part, and rejects the other one as out of order. To omit a record after
 //! such an attempt, the partition continues with another producer id.
 //!
+//! Where that is not enough, [`super::arrival`] finds out which batches the broker has.
+//!
 //! Once batches are stored for the next leader, their producer gets no further batch here. So they stay
 //! among the five that the broker remembers, and however old the stored progress is, its sequence
 //! numbers never belong to other records.
@@ -25,8 +27,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use highwater_runtime::Backoff;
-use highwater_types::{ProducerBatches, ProducerIdAndEpoch, plant};
+use highwater_types::{Offset, ProducerBatches, ProducerIdAndEpoch, plant};
 
+use super::arrival::{Arrival, ArrivalCheck, Query};
 use super::batch::{Batch, State, sequence_after, take_front};
 use super::chunk::Chunk;
 use super::outcome::{Cause, Failure, Outcome};
@@ -81,6 +84,7 @@ pub(super) struct Destination {
     pub(super) sequence: i32,
     /// Whether `batches` may be in the metadata. All of them are then uncertain.
     pub(super) is_stored: bool,
+    pub(super) arrival: ArrivalCheck,
     acknowledged_at: Option<Duration>,
     out_of_sequence_since: Option<Duration>,
     /// The last failure, until the broker accepts a batch or rejects its records.
@@ -144,6 +148,7 @@ impl Destination {
             || self.is_blocked && sent_count == 0;
         has_next
             && now >= self.retry_at
+            && !self.arrival.is_running()
             && sent_count < IN_FLIGHT_MAX
             && self.sent().all(may_follow)
     }
@@ -165,6 +170,78 @@ impl Destination {
     pub(super) fn blocked_len(&self) -> usize {
         let blocked = self.batches.iter().filter(|_| self.is_blocked);
         blocked.map(Batch::len).sum()
+    }
+
+    /// Begins the lookup `id` in place of [`Destination::next_attempt`], if one is due.
+    pub(super) fn begin_lookup(&mut self, id: u64, wall_ms: i64) -> Option<Query> {
+        if !self.is_uncertain() || self.sent().next().is_some() {
+            return None;
+        }
+        let chunks = self.batches.iter().flat_map(|batch| &batch.chunks);
+        let timestamp = (chunks.flat_map(Chunk::records).map(|(_, it)| it.timestamp)).min()?;
+        if !self.arrival.is_due(timestamp, wall_ms) {
+            return None;
+        }
+        self.arrival.begin(id);
+        let producer = self.producer.expect("a batch has a producer");
+        Some(Query {
+            id,
+            producer,
+            sequence: self.sequence,
+            record_count: self.batches.iter().map(Batch::record_count).sum(),
+            timestamp,
+            from: self.arrival.from,
+            reads_to_end: self.sequence > 0 && self.arrival.next != Some((producer, self.sequence)),
+        })
+    }
+
+    /// Records the result of the lookup `id`. Returns how many records will be resent although they may
+    /// have arrived.
+    pub(super) fn complete_lookup(
+        &mut self,
+        id: u64,
+        arrival: &Arrival,
+        now: Duration,
+        effects: &mut Vec<Effect>,
+    ) -> usize {
+        if !self.arrival.end(id, arrival) {
+            return 0;
+        }
+        match arrival {
+            Arrival::Known(count) => {
+                let mut left = *count;
+                for batch in &mut self.batches {
+                    let Some(rest) = left.checked_sub(batch.record_count()) else {
+                        break;
+                    };
+                    effects.push(Effect::Mark("link.push-batch-found"));
+                    (batch.state, left) = (State::Completed(Outcome::Acknowledged), rest);
+                }
+                self.settle(now, effects);
+                // The broker need not know the producer.
+                self.acknowledged_at = None;
+                0
+            }
+            Arrival::Retry(failure) | Arrival::Lost(failure) if !self.arrival.is_checked() => {
+                self.fail(failure.clone(), now, effects);
+                0
+            }
+            _ => {
+                let uncertain = self.batches.iter().filter(|batch| batch.is_uncertain);
+                uncertain.map(Batch::record_count).sum()
+            }
+        }
+    }
+
+    /// Records that the attempt `id` is at the remote `offset`, before its outcome.
+    pub(super) fn on_appended(&mut self, id: u64, offset: Offset) {
+        if let Some(oldest) = self.batches.front()
+            && oldest.state == State::InFlight(id)
+        {
+            let next = sequence_after(self.sequence, oldest);
+            self.arrival.from = offset;
+            self.arrival.next = self.producer.map(|producer| (producer, next));
+        }
     }
 
     /// Returns the next batch, of about `len_max` bytes unless it is resent. Call it when
@@ -255,6 +332,7 @@ impl Destination {
         let mut others = self.batches.iter().skip(sent_count);
         assert!(others.all(|batch| batch.state == State::Unsent));
         assert!(self.batches.is_empty() || self.producer.is_some());
+        assert!(!self.arrival.is_running() || sent_count == 0);
         assert!(!self.is_stored || self.is_uncertain());
         assert!(self.sequence >= 0, "sequence {}", self.sequence);
         assert!(!self.is_blocked || self.failure.is_some());
@@ -288,10 +366,19 @@ impl Destination {
         let mut oldest = None;
         for batch in &mut self.batches {
             if let State::Completed(outcome) = std::mem::replace(&mut batch.state, State::Unsent) {
-                batch.is_uncertain |=
-                    matches!(outcome, Outcome::Acknowledged | Outcome::Unknown(_));
+                if matches!(outcome, Outcome::Acknowledged | Outcome::Unknown(_)) {
+                    batch.is_uncertain = true;
+                    self.arrival.reset();
+                }
                 oldest.get_or_insert(outcome);
             }
+        }
+        let is_refused = matches!(
+            oldest,
+            Some(Outcome::Rejected { .. } | Outcome::OutOfSequence(_))
+        );
+        if is_refused && self.batches[0].is_uncertain && self.arrival.on_refused() {
+            return;
         }
         match oldest {
             None | Some(Outcome::Acknowledged) => {}
@@ -365,6 +452,7 @@ impl Destination {
         effects.extend(self.producer.take().map(Effect::Abandoned));
         self.sequence = 0;
         self.is_stored = false;
+        self.arrival.reset();
         self.acknowledged_at = None;
         self.out_of_sequence_since = None;
     }

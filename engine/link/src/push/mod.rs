@@ -16,12 +16,14 @@
 //! reads the same records, and resends the same batches. So a batch has records of one local partition.
 
 mod admin;
+mod arrival;
 mod batch;
 mod chunk;
 mod destination;
 mod headers;
 mod leaders;
 mod limits;
+mod lookup;
 mod outcome;
 mod pipeline;
 mod produce;
@@ -38,11 +40,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
+use highwater_kafka_client::{ClientError, Connection};
 use highwater_partition::ReadySet;
 use highwater_protocol_peer::PeerRejection;
 use highwater_runtime::Lock;
 use highwater_runtime::task::{LocalBoxFuture, oneshot, select_biased, timeout};
 use highwater_types::{LeaderEpoch, Offset, TopicIdPartition, plant};
+use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 
 use crate::context::LinkContext;
 
@@ -72,6 +76,13 @@ struct Skip {
     offset: Offset,
     scope: Scope,
     response: oneshot::Sender<Result<(), PeerRejection>>,
+}
+
+/// Checks that the broker of `connection` has the requests without which nothing can be pushed.
+pub(crate) fn check_versions(connection: &Connection) -> Result<(), ClientError> {
+    connection.version::<ProduceRequest>(produce::VERSIONS)?;
+    connection.version::<InitProducerIdRequest>(admin::INIT_PRODUCER_VERSIONS)?;
+    Ok(())
 }
 
 /// Runs until the link stops on this broker.

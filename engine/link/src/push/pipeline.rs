@@ -14,6 +14,39 @@ const REQUESTS_MAX: usize = 32;
 /// a slow or unreliable network completes requests, and a shutdown can wait for those in flight.
 const LATENCY_TARGET: Duration = Duration::from_millis(1_500);
 
+/// A smaller request is not suspected of exceeding a limit.
+const SUSPECT_BYTES_MIN: usize = 64 << 10;
+/// The connection may have failed for another reason, so a [`Ceiling`] ends after this time.
+const CEILING_LIFETIME: Duration = Duration::from_secs(3_600);
+
+/// Keeps requests below a size at which the other cluster closes the connection, as Azure Event Hubs does
+/// at 1 MB. A single batch that is too large is the subject of [`super::request_limit`].
+#[derive(Debug, Default)]
+pub(super) struct Ceiling {
+    /// The largest request on the wire that had a response.
+    accepted_wire_len: usize,
+    /// The most bytes before compression, and until when.
+    limit: Option<(usize, Duration)>,
+}
+
+impl Ceiling {
+    pub(super) fn on_response(&mut self, wire_len: usize) {
+        self.accepted_wire_len = self.accepted_wire_len.max(wire_len);
+    }
+
+    /// Records that a connection was closed during a request of `len` bytes before compression.
+    pub(super) fn on_closed(&mut self, len: usize, wire_len: usize, now: Duration) {
+        if wire_len > SUSPECT_BYTES_MIN.max(self.accepted_wire_len) {
+            self.limit = Some((self.len_max(now).min(len / 2), now + CEILING_LIFETIME));
+        }
+    }
+
+    pub(super) fn len_max(&self, now: Duration) -> usize {
+        let limit = self.limit.filter(|(_, until)| now < *until);
+        limit.map_or(usize::MAX, |(len, _)| len)
+    }
+}
+
 /// The requests on one connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pipeline {
@@ -96,6 +129,17 @@ mod tests {
             pipeline.request_len_max >> 10
         });
         assert_eq!(limits, [8, 16, 32, 32, 16]);
+    }
+
+    #[test]
+    fn only_the_loss_of_the_largest_request_so_far_lowers_the_ceiling_for_a_time() {
+        let (mut ceiling, now) = (Ceiling::default(), Duration::ZERO);
+        ceiling.on_response(500_000);
+        ceiling.on_closed(900_000, 450_000, now);
+        assert_eq!(ceiling.len_max(now), usize::MAX);
+        ceiling.on_closed(2_200_000, 1_100_000, now);
+        let limits = [now, CEILING_LIFETIME].map(|at| ceiling.len_max(at));
+        assert_eq!(limits, [1_100_000, usize::MAX]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Encodes Produce requests, and classifies their responses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -20,6 +21,8 @@ use super::headers::rename_publisher;
 use super::outcome::{Cause, Failure, Outcome};
 use super::sender::PartitionPair;
 
+/// Version 13 replaces the topic names by ids.
+pub(super) const VERSIONS: RangeInclusive<i16> = 3..=12;
 /// How long a broker may wait for its replicas.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The part of the other cluster's error message that is kept, in characters.
@@ -32,7 +35,7 @@ pub(super) struct SentBatch {
     pub(super) topic: String,
     pub(super) attempt: u64,
     pub(super) wire_len: usize,
-    pub(super) is_minimized: bool,
+    pub(super) codec: Codec,
 }
 
 /// Builds the request for `attempts`, each with the name of its remote topic. The records of the local
@@ -40,9 +43,10 @@ pub(super) struct SentBatch {
 pub(super) fn encode(
     attempts: Vec<(PartitionPair, String, Attempt)>,
     renamed: &BTreeSet<TopicId>,
-    compressor: &mut Compressor,
+    codec: Codec,
     codecs: &[Codec],
 ) -> (ProduceRequest, Vec<SentBatch>) {
+    let mut compressor = Compressor::new(codec, None);
     let mut topics = BTreeMap::<String, Vec<PartitionProduceData>>::new();
     let mut sent = Vec::new();
     let mut records = BytesMut::new();
@@ -52,15 +56,16 @@ pub(super) fn encode(
             encode_batch(&attempt, renames_publisher, compressor, &mut records)
         };
         let candidates = codecs.iter().filter(|_| attempt.is_minimized);
-        let candidates = candidates.map(|codec| encode_with(&mut Compressor::new(*codec, None)));
-        let smallest = candidates.min_by_key(Bytes::len);
-        let wire = smallest.unwrap_or_else(|| encode_with(compressor));
+        let candidates =
+            candidates.map(|codec| (*codec, encode_with(&mut Compressor::new(*codec, None))));
+        let smallest = candidates.min_by_key(|(_, wire)| wire.len());
+        let (codec, wire) = smallest.unwrap_or_else(|| (codec, encode_with(&mut compressor)));
         sent.push(SentBatch {
             pair,
             topic: topic.clone(),
             attempt: attempt.id,
             wire_len: wire.len(),
-            is_minimized: attempt.is_minimized,
+            codec,
         });
         let data = PartitionProduceData::default()
             .with_index(pair.remote.cast_signed())
@@ -129,8 +134,9 @@ fn encode_batch(
     wire.freeze()
 }
 
-/// The outcome of a batch for `topic` with this `response`, if the broker has sent one.
-pub(super) fn outcome(topic: &str, response: Option<&PartitionProduceResponse>) -> Outcome {
+/// The outcome of `batch` with this `response`, if the broker has sent one.
+pub(super) fn outcome(batch: &SentBatch, response: Option<&PartitionProduceResponse>) -> Outcome {
+    let topic = &batch.topic;
     let failure = |problem| Failure {
         problem,
         is_unreachable: false,
@@ -151,13 +157,20 @@ pub(super) fn outcome(topic: &str, response: Option<&PartitionProduceResponse>) 
             cause: Cause::Size,
         },
         // The next attempt has other header names, or another codec.
-        _ if rejects_publisher(response) || rejects_codec(response) => {
+        _ if rejects_publisher(response) || rejects_codec(batch, response) => {
             Outcome::NotAppended(failure(LinkProblem::passing(message)))
+        }
+        // No record is at fault. Azure Event Hubs throttles with it, and gives no reason.
+        ResponseError::PolicyViolation if self::message(response).is_none_or(str::is_empty) => {
+            let message = format!("{message}. It may be throttling the link");
+            Outcome::Unknown(failure(LinkProblem::passing(message)))
+        }
+        ResponseError::PolicyViolation => {
+            Outcome::NotAppended(failure(LinkProblem::lasting(message)))
         }
         ResponseError::InvalidRecord
         | ResponseError::InvalidTimestamp
-        | ResponseError::CorruptMessage
-        | ResponseError::PolicyViolation => {
+        | ResponseError::CorruptMessage => {
             let indexes = response.record_errors.iter();
             let indexes = indexes.filter_map(|record| usize::try_from(record.batch_index).ok());
             let cause = Cause::Record(indexes.min());
@@ -194,15 +207,23 @@ pub(super) fn rejects_publisher(response: &PartitionProduceResponse) -> bool {
         && message(response).is_some_and(|text| text.contains("the broker sets the header mqtt."))
 }
 
-pub(super) fn rejects_codec(response: &PartitionProduceResponse) -> bool {
-    response.error_code == ResponseError::UnsupportedCompressionType.code()
+/// Azure Event Hubs has UNSUPPORTED_FOR_MESSAGE_FORMAT for that.
+pub(super) fn rejects_codec(batch: &SentBatch, response: &PartitionProduceResponse) -> bool {
+    let errors = [
+        ResponseError::UnsupportedCompressionType,
+        ResponseError::UnsupportedForMessageFormat,
+    ];
+    batch.codec != Codec::None
+        && errors
+            .iter()
+            .any(|error| error.code() == response.error_code)
 }
 
-/// The codec to try after `rejected`. Only zstd is younger than the v2 batch format (KIP-110).
+/// The codec to try after `rejected`. A server that accepts any accepts gzip.
 pub(super) fn fallback_codec(rejected: Codec) -> Codec {
     match rejected {
-        Codec::Zstd => Codec::Gzip,
-        _ => Codec::None,
+        Codec::None | Codec::Gzip => Codec::None,
+        _ => Codec::Gzip,
     }
 }
 

@@ -17,6 +17,7 @@ use highwater_protocol_admin::links::LinkProblem;
 use highwater_types::{Offset, ProducerIdAndEpoch, PushProgress, TopicId, TopicIdPartition};
 
 use self::schedule::Schedule;
+use super::arrival::Query;
 use super::chunk::{Chunk, SourceId};
 use super::destination::Destination;
 use super::source::{Awaited, ReadPlan, Reading, SkipError, Source};
@@ -106,6 +107,10 @@ pub(super) struct Sender {
     blocked_len: usize,
     /// The sources that hold any bytes.
     holder_count: usize,
+    /// The time in ms since the Unix epoch. The caller sets it before [`Sender::next_request`].
+    pub(super) wall_ms: i64,
+    /// The lookups that this has begun in place of attempts. The caller removes and performs them.
+    pub(super) lookups: Vec<(PartitionPair, Query)>,
     /// The records that were acknowledged since the caller has last reset this.
     pub(super) acknowledged_count: u64,
     /// Rare events for the simulator's coverage. The caller removes them.

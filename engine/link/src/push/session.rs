@@ -12,20 +12,22 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use highwater_kafka_client::{Client, ClientError, Connection};
 use highwater_protocol_admin::links::LinkProblem;
-use highwater_protocol_kafka::batch::{Codec, Compressor};
+use highwater_protocol_kafka::batch::Codec;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_runtime::{Backoff, interval, warn};
-use highwater_types::{Link, LinkDirection, ProducerIdAndEpoch, TopicId};
+use highwater_types::{Link, LinkDirection, Offset, ProducerIdAndEpoch, TopicId};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 
 use super::admin::{self, ProducerIdError};
+use super::arrival::{Arrival, Query};
 use super::chunk::Chunk;
 use super::destination::IN_FLIGHT_MAX;
+use super::lookup;
 use super::outcome::{Cause, Failure, Outcome};
-use super::pipeline::Pipeline;
+use super::pipeline::{Ceiling, Pipeline};
 use super::produce::{self, ACK_TIMEOUT, SentBatch};
 use super::request_limit::{self, RequestLimits};
-use super::sender::Sender;
+use super::sender::{PartitionPair, Sender};
 use crate::context::LinkContext;
 use crate::remote::{Remote, RemoteError, RemoteView};
 
@@ -45,6 +47,7 @@ pub(super) struct Session {
     calls: FuturesUnordered<LocalBoxFuture<'static, Event>>,
     brokers: BTreeMap<i32, RemoteBroker>,
     request_limits: RequestLimits,
+    request_ceiling: Ceiling,
     metadata: Call,
     /// When metadata was last fetched, and `None` if it must be fetched whatever the sender needs.
     refreshed_at: Option<Duration>,
@@ -74,7 +77,6 @@ struct Call {
 pub(super) struct Request {
     broker: i32,
     batches: Vec<SentBatch>,
-    codec: Codec,
     /// The bytes before compression.
     len: usize,
     started_at: Duration,
@@ -90,6 +92,8 @@ pub(super) enum Event {
     /// The result of [`request_limit::probe`].
     Probed(i32, Option<usize>),
     Responded(Request, Result<ProduceResponse, ClientError>),
+    /// What a remote partition of this topic has of the batches of some local ones.
+    LookedUp(String, Vec<(PartitionPair, Query, Arrival)>),
 }
 
 impl Session {
@@ -109,6 +113,7 @@ impl Session {
             calls: FuturesUnordered::new(),
             brokers: BTreeMap::new(),
             request_limits: RequestLimits::default(),
+            request_ceiling: Ceiling::default(),
             metadata: Call::new(),
             refreshed_at: None,
             producer_id: Call::new(),
@@ -217,6 +222,31 @@ impl Session {
             Event::Probed(id, refused_len) => self.request_limits.on_probed(id, refused_len, now),
             Event::Encoded(request, encoded) => self.on_encoded(request, &encoded),
             Event::Responded(request, result) => self.on_responded(request, result, sender, now),
+            Event::LookedUp(topic, results) => {
+                for (pair, query, arrival) in results {
+                    let count = sender.complete_lookup(pair, query.id, &arrival, now);
+                    if count > 0 {
+                        (self.context.status).count_possible_repeats(&topic, count, arrival.why());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Starts the lookups that `sender` has begun at the connected broker `id`, one for each remote partition.
+    fn start_lookups(&mut self, id: i32, sender: &mut Sender, names: &BTreeMap<TopicId, String>) {
+        let mut partitions = BTreeMap::<_, Vec<_>>::new();
+        for (pair, query) in sender.lookups.drain(..) {
+            let queries = partitions.entry((pair.topic, pair.remote)).or_default();
+            queries.push((pair, query));
+        }
+        for ((topic, index), queries) in partitions {
+            let connection = self.broker(id).connection.clone().expect("it is connected");
+            let (context, topic) = (Arc::clone(&self.context), self.remote_name(&names[&topic]));
+            self.spawn(async move {
+                let results = lookup::run(&context, &connection, (&topic, index), queries).await;
+                Event::LookedUp(topic, results)
+            });
         }
     }
 
@@ -261,8 +291,11 @@ impl Session {
         if !pipeline.has_room() || !delay.is_zero() {
             return Some(now + delay);
         }
-        let len_max = pipeline.request_len_max.min(allowance);
+        let len_max =
+            (pipeline.request_len_max.min(allowance)).min(self.request_ceiling.len_max(now));
+        sender.wall_ms = self.context.runtime().wall_ms();
         let (attempts, is_partial) = sender.next_request(id, len_max, now);
+        self.start_lookups(id, sender, names);
         if attempts.is_empty() {
             return None;
         }
@@ -277,21 +310,13 @@ impl Session {
         self.refresh_if_old(sender, now);
         let (codec, renamed) = (self.codec, self.renamed.clone());
         let codecs = self.accepted_codecs;
-        let encode = move || {
-            produce::encode(
-                attempts,
-                &renamed,
-                &mut Compressor::new(codec, None),
-                codecs,
-            )
-        };
+        let encode = move || produce::encode(attempts, &renamed, codec, codecs);
         let encoded = self.context.runtime().compute(encode);
         self.spawn(async move {
             let (encoded, batches) = encoded.await;
             let request = Request {
                 broker: id,
                 batches,
-                codec,
                 len,
                 started_at: now,
             };
@@ -301,13 +326,11 @@ impl Session {
     }
 
     fn on_encoded(&mut self, request: Request, encoded: &ProduceRequest) {
-        let wire_len = request.batches.iter().map(|batch| batch.wire_len).sum();
-        self.context.record_transfer(wire_len);
+        self.context.record_transfer(request.wire_len());
         let broker = self.broker(request.broker);
         broker.pipeline.on_sent();
         let connection = broker.connection.as_ref().expect("it was connected");
-        // Version 13 replaces the topic names by ids.
-        let version = connection.version::<ProduceRequest>(3..=12);
+        let version = connection.version::<ProduceRequest>(produce::VERSIONS);
         let response = version.map(|version| connection.send(encoded, version, ACK_TIMEOUT));
         self.spawn(async move {
             let result = async { response?.await }.await;
@@ -329,6 +352,7 @@ impl Session {
             Err(error) => return self.on_lost(&request, &error, sender, now),
         };
         (self.request_limits).on_response(request.broker, request.largest_batch_len());
+        self.request_ceiling.on_response(request.wire_len());
         let partitions = BTreeMap::from_iter(response.responses.iter().flat_map(|topic| {
             let partitions = topic.partition_responses.iter();
             partitions.map(|partition| ((topic.name.as_str(), partition.index), partition))
@@ -336,19 +360,21 @@ impl Session {
         for batch in &request.batches {
             let key = (batch.topic.as_str(), batch.pair.remote.cast_signed());
             let partition = partitions.get(&key).copied();
-            if partition.is_some_and(produce::rejects_codec) {
-                // Only zstd is younger than the v2 batch format (KIP-110).
-                self.accepted_codecs = &Codec::ALL[..Codec::Zstd.wire() as usize];
-                if !batch.is_minimized {
-                    self.replace_codec(request.codec);
-                }
+            if partition.is_some_and(|response| produce::rejects_codec(batch, response)) {
+                // The codecs are numbered by age, and a server that lacks one lacks the younger ones.
+                let count = self.accepted_codecs.len().min(batch.codec.wire() as usize);
+                self.accepted_codecs = &Codec::ALL[..count];
+                self.replace_codec(batch.codec);
             }
             if partition.is_some_and(produce::rejects_publisher) {
                 self.renamed.insert(batch.pair.topic);
             }
-            let outcome = produce::outcome(&batch.topic, partition);
+            let outcome = produce::outcome(batch, partition);
             if outcome == Outcome::Acknowledged {
                 self.context.status.count_copied(0, batch.wire_len as u64);
+                if let Some(offset) = partition.and_then(|it| Offset::from_wire(it.base_offset)) {
+                    sender.on_appended(batch.pair, batch.attempt, offset);
+                }
             }
             sender.complete(batch.pair, batch.attempt, outcome, now);
         }
@@ -375,6 +401,9 @@ impl Session {
             };
             sender.complete(batch.pair, batch.attempt, outcome, now);
         }
+        if is_closed {
+            (self.request_ceiling).on_closed(request.len, request.wire_len(), now);
+        }
         if is_closed && self.request_limits.on_lost(id, len, now) {
             let probe = request_limit::probe(Arc::clone(&self.context), id, len);
             self.spawn(async move { Event::Probed(id, probe.await) });
@@ -382,7 +411,7 @@ impl Session {
     }
 
     fn replace_codec(&mut self, rejected: Codec) {
-        if rejected == self.codec && rejected != Codec::None {
+        if rejected == self.codec {
             self.codec = produce::fallback_codec(rejected);
             warn!(
                 self.context.runtime(),
@@ -395,6 +424,10 @@ impl Session {
 }
 
 impl Request {
+    fn wire_len(&self) -> usize {
+        self.batches.iter().map(|batch| batch.wire_len).sum()
+    }
+
     fn largest_batch_len(&self) -> usize {
         self.batches
             .iter()

@@ -441,11 +441,13 @@ fn link_changed(id: LinkId, direction: LinkDirection) -> MetadataRecord {
         certificate: Some("chain".to_owned()),
         key: Some("key".into()),
         verifies_host_name: true,
+        requires_tls_1_3: false,
     };
     let sasl = LinkSasl {
         mechanism: "PLAIN".to_owned(),
         user: "ann".to_owned(),
         password: "p".into(),
+        oauth: None,
     };
     let definition = LinkDefinition {
         name: format!("link-{}", id.0),

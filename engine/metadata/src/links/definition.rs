@@ -1,8 +1,11 @@
 //! Validates the definition of a link, and the change of one.
 
+use std::net::IpAddr;
+
 use highwater_sasl::Mechanism;
 use highwater_types::{
-    ClusterLevel, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, NamePatterns,
+    ClusterLevel, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkOAuth, LinkSasl,
+    NamePatterns,
 };
 
 use crate::bridges::{is_valid_name, parse_address};
@@ -14,6 +17,7 @@ pub(crate) const LINKS_MAX: usize = 100;
 const LIST_BYTES_MAX: usize = 64 << 10;
 /// The limit on all certificates and credentials together. A system's CA bundle has about 250 KB.
 const LOGIN_BYTES_MAX: usize = 512 << 10;
+const OPTION: &str = "--client-config";
 /// The attribute of zstd, the last codec.
 const CODEC_MAX: u8 = 4;
 
@@ -103,10 +107,22 @@ pub fn check_definition(definition: &LinkDefinition) -> Result<(), LinkError> {
 /// # Errors
 /// [`LinkError::Invalid`].
 pub fn check_level(definition: &LinkDefinition, level: ClusterLevel) -> Result<(), LinkError> {
+    let rule = "it needs cluster level 3; see `highwater cluster upgrade status`";
+    let LinkLogin { tls, sasl } = &definition.login;
+    let is_known = level >= ClusterLevel::OTHER_SYSTEMS;
+    let has_oauth = sasl.as_ref().is_some_and(|sasl| sasl.oauth.is_some());
+    require(!has_oauth || is_known, "sasl.mechanism=OAUTHBEARER", rule)?;
+    let requires_tls_1_3 = tls.as_ref().is_some_and(|tls| tls.requires_tls_1_3);
     require(
-        !definition.drops_oldest() || level >= ClusterLevel::KNOWN_READERS,
+        !requires_tls_1_3 || is_known,
+        "ssl.enabled.protocols without TLSv1.2",
+        rule,
+    )?;
+    let keeps_oldest = !definition.drops_oldest();
+    require(
+        keeps_oldest || level >= ClusterLevel::KNOWN_READERS,
         "--drop-oldest",
-        "it needs cluster level 3; see `highwater cluster upgrade status`",
+        rule,
     )
 }
 
@@ -163,21 +179,7 @@ fn check_topics(topics: &NamePatterns) -> Result<(), LinkError> {
 }
 
 fn check_login(login: &LinkLogin) -> Result<(), LinkError> {
-    const OPTION: &str = "--client-config";
-    if let Some(sasl) = &login.sasl {
-        let mechanism = Mechanism::from_name(&sasl.mechanism);
-        require(
-            matches!(mechanism, Some(Mechanism::Plain | Mechanism::Scram(_))),
-            OPTION,
-            "sasl.mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512",
-        )?;
-        let is_text = |text: &str| !text.is_empty() && !text.contains('\0');
-        require(
-            is_text(&sasl.user) && is_text(sasl.password.expose()),
-            OPTION,
-            "SASL needs a user name and a password",
-        )?;
-    }
+    login.sasl.iter().try_for_each(check_sasl)?;
     if let Some(tls) = &login.tls {
         require(
             tls.certificate.is_some() == tls.key.is_some(),
@@ -195,6 +197,60 @@ fn check_login(login: &LinkLogin) -> Result<(), LinkError> {
     require(login_len(login) <= LOGIN_BYTES_MAX, OPTION, rule)
 }
 
+fn check_sasl(sasl: &LinkSasl) -> Result<(), LinkError> {
+    let rule = "sasl.mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
+    require(
+        Mechanism::from_name(&sasl.mechanism).is_some(),
+        OPTION,
+        rule,
+    )?;
+    let is_text = |text: &str| !text.is_empty() && !text.contains('\0');
+    let has_credentials = is_text(&sasl.user) && is_text(sasl.password.expose());
+    let Some(oauth) = &sasl.oauth else {
+        return require(
+            has_credentials,
+            OPTION,
+            "SASL needs a user name and a password",
+        );
+    };
+    require(
+        has_credentials || oauth.file().is_some(),
+        OPTION,
+        "a token endpoint needs a client id and a client secret",
+    )?;
+    require(
+        is_token_source(oauth),
+        OPTION,
+        "sasl.oauthbearer.token.endpoint.url must be https://HOST/PATH or file:///PATH, without a \
+         user name; http: is only for loopback",
+    )?;
+    // Source: RFC 7628, 3.1.
+    let is_extension = |(name, value): &(String, String)| {
+        let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+        is_name && name != "auth" && value.bytes().all(|byte| (b' '..=b'~').contains(&byte))
+    };
+    let rule = "the name of an OAuth extension has only letters, and its value printable ASCII";
+    require(oauth.extensions.iter().all(is_extension), OPTION, rule)
+}
+
+/// Whether the URL is valid, and the client secret is encrypted on the network.
+fn is_token_source(oauth: &LinkOAuth) -> bool {
+    if let Some(path) = oauth.file() {
+        return path.starts_with('/');
+    }
+    let (scheme, rest) = oauth.url.split_once("://").unwrap_or_default();
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    let host = match authority.strip_prefix('[') {
+        Some(inner) => inner.split(']').next(),
+        None => authority.split(':').next(),
+    };
+    let is_loopback =
+        |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let is_private = scheme == "https" || scheme == "http" && host.is_some_and(is_loopback);
+    let is_printable = oauth.url.bytes().all(|byte| byte.is_ascii_graphic());
+    is_private && is_printable && !authority.is_empty() && !authority.contains('@')
+}
+
 fn login_len(login: &LinkLogin) -> usize {
     let tls = login.tls.iter().flat_map(|tls| {
         let key = tls.key.as_ref().map(|key| key.expose());
@@ -204,7 +260,17 @@ fn login_len(login: &LinkLogin) -> usize {
     });
     let sasl = login.sasl.iter();
     let sasl = sasl.flat_map(|sasl| [&sasl.user, sasl.password.expose()]);
-    tls.chain(sasl).map(String::len).sum()
+    let oauth = login.sasl.iter().flat_map(|sasl| &sasl.oauth);
+    let oauth = oauth.flat_map(|oauth| {
+        let extensions = oauth
+            .extensions
+            .iter()
+            .flat_map(|(name, value)| [name, value]);
+        extensions
+            .chain([&oauth.url, &oauth.scope])
+            .chain(&oauth.ca)
+    });
+    tls.chain(sasl).chain(oauth).map(String::len).sum()
 }
 
 fn fits(list: &[String]) -> bool {

@@ -24,6 +24,7 @@ fn push() -> LinkDefinition {
         mechanism: "PLAIN".into(),
         user: "edge".into(),
         password: "hunter2".into(),
+        oauth: None,
     };
     LinkDefinition {
         name: "hq".into(),

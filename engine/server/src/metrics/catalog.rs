@@ -177,6 +177,8 @@ metrics! {
         "The size of their batches on the wire.";
     LinkLooped: Counter "link_looped_records_total" [link]
         "Records that this broker did not push, because they had already been in the other cluster.";
+    LinkPossibleRepeats: Counter "link_possibly_repeated_records_total" [link]
+        "Records that this broker pushed again without being able to look up whether an earlier attempt had stored them.";
     LinkMissed: Gauge "link_missed_offsets" [link]
         "Offsets of the link's current topics that were deleted before they were copied. Every broker reports the total, and the leader first.";
     LinkSkipped: Gauge "link_skipped_records" [link]

@@ -59,11 +59,7 @@ impl Collector {
         for (name, bridge) in mqtt.bridges() {
             clients::add_bridge(scrape, &name, &bridge);
         }
-        super::links::add(
-            scrape,
-            &broker.metadata().state(),
-            &self.server.links.statuses(),
-        );
+        super::links::add(scrape, &broker.metadata().state(), &self.server.links);
         super::memory::add(scrape, &super::memory_report(broker));
         for (resource, principal, count) in broker.limit_monitor().counts() {
             scrape.count(M::LimitExceeded, &[&resource, &principal], count);

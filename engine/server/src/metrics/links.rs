@@ -1,12 +1,12 @@
 //! The metrics of the links to other clusters. Their only label is the link, of which there are at most 100.
 
-use highwater_link::Uncopied;
+use highwater_link::{Links, Uncopied};
 use highwater_metadata::MetadataState;
-use highwater_protocol_admin::links::BrokerLinkStatus;
 
 use super::{Metric as M, Scrape};
 
-pub(super) fn add(scrape: &mut Scrape, state: &MetadataState, statuses: &[BrokerLinkStatus]) {
+pub(super) fn add(scrape: &mut Scrape, state: &MetadataState, links: &Links) {
+    let statuses = &links.statuses();
     for link in state.links().iter() {
         let (name, uncopied) = (&link.definition.name, Uncopied::of(state, link, statuses));
         scrape.count(M::LinkMissed, &[name], uncopied.missed_count);
@@ -22,6 +22,7 @@ pub(super) fn add(scrape: &mut Scrape, state: &MetadataState, statuses: &[Broker
             (M::LinkRecords, status.record_count),
             (M::LinkBytes, status.wire_bytes),
             (M::LinkLooped, status.looped_count),
+            (M::LinkPossibleRepeats, links.possible_repeat_count(link.id)),
         ] {
             scrape.count(metric, &[name], value);
         }

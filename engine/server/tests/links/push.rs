@@ -552,3 +552,46 @@ fn a_limit_that_is_raised_later_follows_once_and_is_never_lowered() {
         }
     });
 }
+
+#[test]
+fn a_batch_without_a_response_is_not_repeated_after_the_hub_has_forgotten_its_producer() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let (mut site, mut hub) = start(&runtime, &[("producer.id.expiration.ms", "600000")]).await;
+        site.produce(&["a"]).await;
+        site.push_to(HUB, 0).await;
+        site.settle().await;
+        runtime.sim_net().block(HUB, SITE);
+        site.produce(&["b", "c"]).await;
+        runtime.sleep(Duration::from_secs(3_700)).await;
+        runtime.sim_net().unblock(HUB, SITE);
+        site.client = KafkaClient::connect(&runtime, "10.0.0.1:9092").await;
+        hub.client = KafkaClient::connect(hub.broker.machine(), "10.0.0.9:9092").await;
+        site.produce(&["d"]).await;
+        runtime.sleep(Duration::from_secs(120)).await;
+        assert_eq!(hub.values().await, ["a", "b", "c", "d"]);
+    });
+}
+
+#[test]
+fn a_rejected_retry_of_a_stored_batch_repeats_no_record() {
+    let runtime = TestRuntime::new(1);
+    runtime.block_on(async {
+        let (mut site, mut hub) = start(&runtime, &[]).await;
+        let digits = |_| format!("{:016x}", runtime.draw("digits"));
+        let large = String::from_iter((0..200).map(digits));
+        site.produce(&["a"]).await;
+        site.push_to(HUB, 0).await;
+        site.settle().await;
+        runtime.sim_net().block(HUB, SITE);
+        site.produce(&[&large]).await;
+        site.settle().await;
+        for limit in [Some("1000"), None] {
+            configure(&mut hub.client, (TOPIC, "t"), "max.message.bytes", limit).await;
+            runtime.sleep(Duration::from_secs(120)).await;
+            runtime.sim_net().unblock(HUB, SITE);
+            runtime.sleep(Duration::from_secs(120)).await;
+        }
+        assert_eq!(hub.values().await, ["a", &large]);
+    });
+}

@@ -194,11 +194,13 @@ fn push() -> LinkDefinition {
                 certificate: Some("c".into()),
                 key: Some("k".into()),
                 verifies_host_name: true,
+                requires_tls_1_3: false,
             }),
             sasl: Some(LinkSasl {
                 mechanism: "PLAIN".into(),
                 user: "u".into(),
                 password: "w".into(),
+                oauth: None,
             }),
         },
         ..pull()

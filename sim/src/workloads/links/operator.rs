@@ -90,6 +90,7 @@ pub(super) fn definition(pair: &Pair, run: &Rc<Run>, version: u8) -> LinkDefinit
         .to_owned(),
         user: USER.to_string(),
         password: USER.password(0).as_str().into(),
+        oauth: None,
     });
     let topics = if plan.all_topics {
         "*,!t0,mqtt.*"

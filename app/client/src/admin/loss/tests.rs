@@ -14,6 +14,8 @@ const HARMLESS: &str = "
     auto.create.topics.enable auto.leader.rebalance.enable auto.rebalance.enable
     auto.rebalance.throttled.rate backup.interval.ms broker.drained broker.heartbeat.interval.ms
     backup.storage.s3.access.key.id backup.storage.s3.region backup.storage.s3.secret.access.key
+    backup.storage.s3.addressing.style backup.storage.s3.sse.kms.key.id
+    remote.storage.s3.addressing.style remote.storage.s3.sse.kms.key.id
     backup.encryption.required backup.verify.interval.ms
     broker.session.timeout.ms compression.gzip.level compression.type compression.zstd.level
     broker.slow.disk.latency.ms broker.slow.disk.timeout.ms

@@ -1,5 +1,7 @@
 //! Tests of the client configuration file, in the syntax of Java and of librdkafka.
 
+use std::fs;
+
 use super::*;
 
 fn parse(text: &str) -> Result<ClientConfig, String> {
@@ -46,6 +48,7 @@ fn the_credentials_of_a_java_client_are_read_from_its_login_module() {
         mechanism: "PLAIN".to_owned(),
         user: "alice".to_owned(),
         password: r#"a b;="c\'"#.into(),
+        oauth: None,
     };
     assert_eq!(link_login(text).unwrap().sasl, Some(expected));
 }
@@ -53,7 +56,7 @@ fn the_credentials_of_a_java_client_are_read_from_its_login_module() {
 #[test]
 fn an_error_names_the_line_and_never_its_value() {
     for line in [
-        "secret",
+        "sasl.jaas.config=ScramLoginModule required; /* secret",
         "security.protocol=secret",
         "sasl.jaas.config=secret",
         "sasl.jaas.config=secret required;",
@@ -99,6 +102,7 @@ fn pem_in_a_property_survives_the_loss_of_its_line_breaks() {
         certificate: Some(certificate),
         key: Some(Secret::new(key)),
         verifies_host_name: false,
+        requires_tls_1_3: false,
     };
     assert_eq!(link_login(&text).unwrap().tls, Some(expected));
 }
@@ -148,5 +152,69 @@ fn a_store_that_cannot_be_used_gets_the_command_that_converts_it() {
     ] {
         let why = with_store(&[store], content).unwrap_err();
         assert!(why.contains(expected), "{why}");
+    }
+}
+
+#[test]
+fn comments_a_line_without_a_value_and_only_tls_1_3_are_accepted_as_in_java() {
+    let text = r#"security.protocol=SASL_SSL
+        client.id
+        ssl.enabled.protocols=TLSv1.3
+        sasl.jaas.config=ScramLoginModule /* a=b; **/ required username="a//b" password="/*"; // test"#;
+    let LinkLogin { tls, sasl } = link_login(text).unwrap();
+    assert!(tls.unwrap().requires_tls_1_3);
+    let sasl = sasl.unwrap();
+    assert_eq!((&*sasl.user, sasl.password), ("a//b", "/*".into()));
+    assert_eq!(parse("secret").err().unwrap(), "line 1: expected KEY=VALUE");
+}
+
+#[test]
+fn the_cas_of_a_directory_are_those_under_their_hashes() {
+    let (dir, trusted) = (tempfile::tempdir().unwrap(), identity().0);
+    let text = format!(
+        "security.protocol=SSL\nssl.ca.location={}",
+        dir.path().display()
+    );
+    fs::write(dir.path().join("other.pem"), identity().0).unwrap();
+    assert!(link_login(&text).unwrap_err().contains("openssl rehash"));
+    fs::write(dir.path().join("9d66eef0.0"), &trusted).unwrap();
+    assert_eq!(link_login(&text).unwrap().tls.unwrap().ca, Some(trusted));
+}
+
+#[test]
+fn client_credentials_mean_the_same_in_each_syntax() {
+    let expected = LinkSasl {
+        mechanism: "OAUTHBEARER".to_owned(),
+        user: "id".to_owned(),
+        password: "secret".into(),
+        oauth: Some(LinkOAuth {
+            url: "https://idp/token".to_owned(),
+            scope: "a b".to_owned(),
+            ca: None,
+            extensions: vec![("logicalCluster".to_owned(), "c1".to_owned())],
+        }),
+    };
+    for lines in [
+        "sasl.jaas.config=OAuthBearerLoginModule required clientId=id clientSecret=secret scope='a b' \
+         extension_logicalCluster=c1;",
+        "sasl.jaas.config=OAuthBearerLoginModule required extension_logicalCluster=c1;
+         sasl.oauthbearer.client.credentials.client.id=id
+         sasl.oauthbearer.client.credentials.client.secret=secret
+         sasl.oauthbearer.scope=a b",
+        "sasl.mechanism=oauthbearer
+         sasl.oauthbearer.method=oidc
+         sasl.oauthbearer.client.id=id
+         sasl.oauthbearer.client.secret=secret
+         sasl.oauthbearer.scope=a b
+         sasl.oauthbearer.extensions=logicalCluster=c1",
+    ] {
+        let text = format!("security.protocol=SASL_PLAINTEXT\n{lines}\n");
+        assert!(
+            link_login(&text)
+                .unwrap_err()
+                .contains("token.endpoint.url")
+        );
+        let text = text + "sasl.oauthbearer.token.endpoint.url=https://idp/token";
+        assert_eq!(link_login(&text).unwrap().sasl.as_ref(), Some(&expected));
     }
 }

@@ -44,6 +44,9 @@ fn after(outcomes: &[(u64, Outcome)]) -> Destination {
     destination.push(chunk(0, b"a"), &mut Vec::new());
     for (second, outcome) in [(0, Outcome::Unknown(failure()))].iter().chain(outcomes) {
         let now = Duration::from_secs(*second);
+        if destination.begin_lookup(0, 0).is_some() {
+            destination.complete_lookup(0, &Arrival::Known(0), now, &mut Vec::new());
+        }
         let attempt = destination.next_attempt(*second, usize::MAX, now);
         assert_eq!(attempt.map(|attempt| attempt.sequence), Some(0));
         destination.complete(*second, outcome.clone(), now, &mut Vec::new());
@@ -64,8 +67,8 @@ fn it_is_kept_although_a_later_attempt_is_certainly_not_appended() {
 
 #[test]
 fn it_is_given_up_only_after_sequence_errors_that_outlast_a_failover() {
-    let errors = [100, 114, 115].map(|second| (second, Outcome::OutOfSequence(failure())));
-    assert_eq!(kept(&after(&errors[..2])), (true, true));
+    let errors = [99, 100, 114, 115].map(|second| (second, Outcome::OutOfSequence(failure())));
+    assert_eq!(kept(&after(&errors[..3])), (true, true));
     assert_eq!(kept(&after(&errors)), (false, false));
 }
 
@@ -75,8 +78,8 @@ fn it_is_too_large_only_if_no_codec_makes_it_fit() {
         reason: String::new(),
         cause: Cause::Size,
     };
-    let errors = [1, 2].map(|second| (second, too_large.clone()));
-    let mut destination = after(&errors[..1]);
+    let errors = [1, 2, 3].map(|second| (second, too_large.clone()));
+    let mut destination = after(&errors[..2]);
     let attempt = destination.next_attempt(9, usize::MAX, Duration::ZERO);
     assert!(attempt.is_some_and(|attempt| attempt.is_minimized));
     assert_eq!(kept(&after(&errors)), (false, false));
@@ -102,4 +105,40 @@ fn the_next_leader_resends_it_only_with_the_same_records() {
     ];
     let resent = logs.map(|log| Batch::inherited(&stored.batches[0], &mut log.into()).is_some());
     assert_eq!(resent, [true, false, false, false]);
+}
+
+#[test]
+fn it_is_looked_up_if_it_is_old_or_its_retry_is_refused_and_not_resent_if_it_has_arrived() {
+    let rejected = Outcome::Rejected {
+        reason: String::new(),
+        cause: Cause::Record(None),
+    };
+    assert_eq!(after(&[]).begin_lookup(9, 1_000), None);
+    for (mut destination, wall_ms) in [(after(&[]), 3_600_000), (after(&[(1, rejected)]), 0)] {
+        assert!(destination.begin_lookup(9, wall_ms).is_some());
+        assert!(!destination.has_work(Duration::MAX));
+        destination.complete_lookup(9, &Arrival::Known(1), Duration::ZERO, &mut Vec::new());
+        assert_eq!(
+            (kept(&destination), destination.sequence),
+            ((false, true), 1)
+        );
+    }
+}
+
+#[test]
+fn it_counts_as_a_possible_repeat_once_its_lookups_are_given_up() {
+    let mut destination = after(&[]);
+    let counts = [1, 2, 3].map(|id| {
+        assert!(destination.begin_lookup(id, i64::MAX).is_some());
+        destination.complete_lookup(
+            id,
+            &Arrival::Lost(failure()),
+            Duration::ZERO,
+            &mut Vec::new(),
+        )
+    });
+    assert_eq!(
+        (counts, destination.begin_lookup(4, i64::MAX)),
+        ([0, 0, 1], None)
+    );
 }

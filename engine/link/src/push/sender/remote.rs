@@ -4,10 +4,11 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use highwater_protocol_admin::links::LinkProblem;
-use highwater_types::{ProducerIdAndEpoch, TopicId, plant};
+use highwater_types::{Offset, ProducerIdAndEpoch, TopicId, plant};
 use uuid::Uuid;
 
 use super::{PartitionPair, Sender, all_of};
+use crate::push::arrival::Arrival;
 use crate::push::chunk::Chunk;
 use crate::push::destination::{Attempt, Destination, Effect};
 use crate::push::outcome::{Failure, Outcome};
@@ -262,6 +263,11 @@ impl Sender {
         }
         self.serial += 1;
         let id = self.serial;
+        let destination = self.destinations.get_mut(&pair).expect("it has work");
+        if let Some(query) = destination.begin_lookup(id, self.wall_ms) {
+            self.lookups.push((pair, query));
+            return None;
+        }
         let batch_len_max = len_max.min(self.targets[&pair.topic].batch_len_max);
         self.change(pair, now, |destination, _| {
             destination.next_attempt(id, batch_len_max, now)
@@ -281,6 +287,28 @@ impl Sender {
         });
     }
 
+    /// Records that the attempt `id` is at the remote `offset`, before its outcome.
+    pub(in crate::push) fn on_appended(&mut self, pair: PartitionPair, id: u64, offset: Offset) {
+        if let Some(destination) = self.destinations.get_mut(&pair) {
+            destination.on_appended(id, offset);
+        }
+    }
+
+    /// Records the result of the lookup `id`. Returns how many records may now be repeated.
+    pub(in crate::push) fn complete_lookup(
+        &mut self,
+        pair: PartitionPair,
+        id: u64,
+        arrival: &Arrival,
+        now: Duration,
+    ) -> usize {
+        let mut count = 0;
+        self.update(pair, now, |destination, effects| {
+            count = destination.complete_lookup(id, arrival, now, effects);
+        });
+        count
+    }
+
     /// Records that no connection to `broker` could be opened.
     pub(in crate::push) fn fail_broker(&mut self, broker: i32, failure: &Failure, now: Duration) {
         self.fail_scheduled(broker, now, |_| failure.clone());
@@ -293,6 +321,7 @@ impl Sender {
                 for id in Vec::from_iter(destination.in_flight()) {
                     destination.complete(id, Outcome::Unknown(failure.clone()), now, effects);
                 }
+                destination.arrival.cancel();
                 destination.retry_at = now;
             });
         }

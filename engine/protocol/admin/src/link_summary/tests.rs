@@ -101,6 +101,7 @@ fn the_text_of_a_definition_has_no_credential() {
         mechanism: "PLAIN".to_owned(),
         user: "ann".to_owned(),
         password: "hunter2".into(),
+        oauth: None,
     });
     assert_eq!(
         describe_definition(&definition),

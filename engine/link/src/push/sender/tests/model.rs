@@ -10,6 +10,7 @@ use highwater_types::{
 };
 use uuid::Uuid;
 
+use crate::push::arrival::{Arrival, Query};
 use crate::push::chunk::ChunkBuilder;
 use crate::push::destination::Attempt;
 use crate::push::outcome::{Cause, Failure, Outcome};
@@ -59,6 +60,9 @@ pub(super) struct Model {
     pub(super) remote_count: usize,
     /// By remote partition and producer: the first sequence number and size of its last five batches.
     producers: BTreeMap<(u32, ProducerId), VecDeque<(i32, usize)>>,
+    /// By remote partition and producer: the first sequence number and size of all its batches.
+    log: BTreeMap<(u32, ProducerId), Vec<(i32, usize)>>,
+    lookups: VecDeque<(PartitionPair, Query)>,
     /// Of all remote partitions, in the order of their appends.
     appended: Vec<Record>,
     appended_set: BTreeSet<Record>,
@@ -129,6 +133,7 @@ impl Model {
         let stored = Vec::from_iter(partitions().map(|index| self.progress(index)));
         self.late_requests.extend(self.requests.drain(..));
         self.responses.clear();
+        self.lookups.clear();
         self.sender = Sender::default();
         self.reads.clear();
         for (partition, progress) in (0..).zip(&stored) {
@@ -269,15 +274,39 @@ impl Model {
         }
         for broker in self.sender.poll(self.now) {
             let len_max = 1 + self.below(300) as usize;
+            // In every other run, the records are old.
+            self.sender.wall_ms = (self.seed % 2) as i64 * i64::MAX;
             self.requests
                 .extend(self.sender.next_request(broker, len_max, self.now).0);
+            self.lookups.extend(self.sender.lookups.drain(..));
         }
         let destinations = self.sender.destinations.values();
         let counts = destinations.map(|destination| destination.in_flight().count());
         self.in_flight_max = counts.fold(self.in_flight_max, usize::max);
     }
 
+    fn look_up(&mut self, pair: PartitionPair, query: Query) {
+        let batches = self.log.get(&(pair.remote, query.producer.id));
+        let count = batches
+            .into_iter()
+            .flatten()
+            .fold(0, |count, (first, len)| {
+                query.count_after(count, *first, *len)
+            });
+        let arrival = match self.below(8) {
+            0 if self.faults.loses_messages => Arrival::Retry(failure()),
+            1 if self.faults.loses_messages => Arrival::Lost(failure()),
+            2 => Arrival::Unknown(String::new()),
+            _ => Arrival::Known(count),
+        };
+        self.sender
+            .complete_lookup(pair, query.id, &arrival, self.now);
+    }
+
     fn deliver(&mut self) {
+        if let Some((pair, query)) = self.lookups.pop_front() {
+            self.look_up(pair, query);
+        }
         let Some((pair, attempt)) = self.requests.pop_front() else {
             return;
         };
@@ -326,6 +355,8 @@ impl Model {
         }
         known.push_back(batch);
         known.drain(..known.len().saturating_sub(5));
+        let logged = self.log.entry((partition, attempt.producer.id));
+        logged.or_default().push(batch);
         self.appended.extend(&records);
         self.appended_set.extend(records);
         Outcome::Acknowledged
@@ -337,6 +368,7 @@ impl Model {
             0..3 if faults.loses_messages => {
                 self.late_requests.extend(self.requests.drain(..));
                 self.responses.clear();
+                self.lookups.clear();
                 self.sender.disconnect(&failure(), self.now);
             }
             3..10 if !self.late_requests.is_empty() => {
