@@ -17,6 +17,22 @@ const UNSUPPORTED: [&str; 5] = [
     "sasl.oauthbearer.config",
 ];
 
+/// The keys that name a Java class, and Kafka's own classes that do what a link does.
+const CLASSES: [(&str, &[&str]); 2] = [
+    (
+        "sasl.login.callback.handler.class",
+        &["OAuthBearerLoginCallbackHandler"],
+    ),
+    (
+        "sasl.oauthbearer.jwt.retriever.class",
+        &[
+            "DefaultJwtRetriever",
+            "ClientCredentialsJwtRetriever",
+            "FileJwtRetriever",
+        ],
+    ),
+];
+
 /// How to get a token.
 pub(super) struct OAuth {
     /// Without `ca`. Its URL is empty if the file has none.
@@ -32,7 +48,13 @@ impl OAuth {
         entries: &Entries,
         options: &BTreeMap<String, String>,
     ) -> Result<Self, String> {
-        if let Some(entry) = entries.get(&UNSUPPORTED)? {
+        let mut unsupported = entries.get(&UNSUPPORTED)?;
+        for (key, known) in CLASSES {
+            let is_known = |class: &str| known.contains(&class.rsplit('.').next().unwrap_or(class));
+            let named = entries.get(&[key])?;
+            unsupported = unsupported.or(named.filter(|entry| !is_known(entry.value.trim())));
+        }
+        if let Some(entry) = unsupported {
             return Err(invalid(
                 entry,
                 "is not supported. Use client credentials or a token file",
@@ -64,17 +86,31 @@ impl OAuth {
             "sasl.oauthbearer.client.credentials.client.secret",
             "sasl.oauthbearer.client.secret",
         ];
+        // Source: KIP-1025.
+        let is_encoded = (entries.value(&["sasl.oauthbearer.header.urlencode"])?)
+            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+        let for_header = |text: String| {
+            if is_encoded {
+                form_urlencoded::byte_serialize(text.as_bytes()).collect()
+            } else {
+                text
+            }
+        };
+        let mut url =
+            (entries.value(&["sasl.oauthbearer.token.endpoint.url"])?).unwrap_or_default();
+        let scheme_len = url.find(':').unwrap_or(0);
+        url[..scheme_len].make_ascii_lowercase();
         Ok(Self {
             source: LinkOAuth {
-                url: (entries.value(&["sasl.oauthbearer.token.endpoint.url"])?).unwrap_or_default(),
+                url,
                 scope: value(&["sasl.oauthbearer.scope"], "scope")?,
                 ca: None,
                 extensions,
             },
             // `probe` is librdkafka's name for the system's root certificates.
             ca: (!["", "probe"].contains(&&*ca)).then(|| Pem::File(ca.into())),
-            client_id: value(&id_keys, "clientId")?,
-            client_secret: Secret::new(value(&secret_keys, "clientSecret")?),
+            client_id: for_header(value(&id_keys, "clientId")?),
+            client_secret: Secret::new(for_header(value(&secret_keys, "clientSecret")?)),
         })
     }
 }

@@ -218,3 +218,31 @@ fn client_credentials_mean_the_same_in_each_syntax() {
         assert_eq!(link_login(&text).unwrap().sasl.as_ref(), Some(&expected));
     }
 }
+
+#[test]
+fn oauth_credentials_are_encoded_on_request_and_another_way_to_get_a_token_is_refused() {
+    let file = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+                sasl.oauthbearer.token.endpoint.url=HTTPS://idp/Token\n\
+                sasl.oauthbearer.client.id=site 7\nsasl.oauthbearer.client.secret=a+b/c=\n";
+    let with = |line: &str| link_login(&format!("{file}{line}")).map(|login| login.sasl.unwrap());
+    let handler = "sasl.login.callback.handler.class=org.apache.kafka.common.security.oauthbearer.\
+                   OAuthBearerLoginCallbackHandler";
+    for (line, user, secret) in [
+        (handler, "site 7", "a+b/c="),
+        (
+            "sasl.oauthbearer.header.urlencode=TRUE",
+            "site+7",
+            "a%2Bb%2Fc%3D",
+        ),
+    ] {
+        let sasl = with(line).unwrap();
+        assert_eq!((&*sasl.user, sasl.password), (user, secret.into()));
+        assert_eq!(sasl.oauth.unwrap().url, "https://idp/Token");
+    }
+    for line in [
+        "sasl.login.callback.handler.class=a.IAMOAuthBearerLoginCallbackHandler",
+        "sasl.oauthbearer.jwt.retriever.class=a.JwtBearerJwtRetriever",
+    ] {
+        assert!(with(line).is_err_and(|why| why.contains("is not supported")));
+    }
+}
