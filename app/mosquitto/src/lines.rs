@@ -68,7 +68,18 @@ pub(crate) fn read(context: &mut Context<'_>, path: &str) -> Vec<Line> {
         Ok(content) => reader.file(path, &content),
         Err(error) => (reader.context.report).add(path, Outcome::Stops, unreadable(path, &error)),
     }
-    reader.lines
+    let Reader {
+        context, mut lines, ..
+    } = reader;
+    let loads = lines
+        .iter()
+        .filter(|line| line.plugin() == Some(Plugin::Persistence));
+    let names = BTreeSet::from_iter(loads.map(|line| line.word().to_owned()));
+    let uses_one = |line: &mut Line| line.name == "plugin_use" && names.contains(line.word());
+    for line in lines.extract_if(.., uses_one) {
+        context.ignore(&line, "that plugin does not decide who has access");
+    }
+    lines
 }
 
 struct Reader<'a, 'c> {

@@ -205,7 +205,7 @@ fn two_listeners_on_one_port_stop_the_import() {
 fn the_state_in_a_persistence_plugin_is_not_dropped_silently() {
     for line in [
         "global_plugin /usr/lib/mosquitto_persist_sqlite.so",
-        "plugin_load db /opt/persist-sqlite.so",
+        "plugin_load db /opt/persist-sqlite.so\nplugin_opt_db_file /m.db\nplugin_use db",
     ] {
         let input = format!("{line}\nlistener 1883\nallow_anonymous true\n");
         for (salvage, label) in [(false, "STOPS THE IMPORT"), (true, "not kept")] {
@@ -221,6 +221,7 @@ fn the_state_in_a_persistence_plugin_is_not_dropped_silently() {
                 "{report}"
             );
             assert!(!report.contains("has no persistence"), "{report}");
+            assert_eq!(report.contains("STOPS"), !salvage, "{report}");
         }
     }
 }
