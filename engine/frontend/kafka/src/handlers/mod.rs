@@ -29,6 +29,7 @@ use highwater_runtime::task::yield_now;
 const CONCURRENT_ITEMS_MAX: usize = 128;
 
 /// Starts the `items` of a request in order, so that they share commits. Returns their results in order.
+#[expect(clippy::async_yields_async, reason = "`buffered` awaits the items")]
 async fn concurrently<T>(items: impl Iterator<Item = impl Future<Output = T>>) -> Vec<T> {
     // An item that commits nothing does not await, and Raft may run on this thread.
     let items = stream::iter(items.enumerate()).then(|(index, item)| async move {
