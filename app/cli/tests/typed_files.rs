@@ -79,7 +79,7 @@ fn produce_stores_the_same_records_however_its_input_is_saved_and_binary_input_e
         Vec::from_iter(stdout_of(&args).lines().map(fields))
     };
     let jsonl = "{\"key\":\"k\",\"value\":\"ü\"}\n\n{\"key\":\"l\",\"value\":\"2\"}\n\n";
-    for (options, clean) in [(["-K", ":"], "k:ü\nl:2\n"), (["-i", "jsonl"], jsonl)] {
+    for (options, clean) in [(["-K", ":"], "k:ü\nl:2\n\n"), (["-i", "jsonl"], jsonl)] {
         for content in saved(clean) {
             assert_eq!(stored(&options, &content), ["k ü", "l 2"], "{content:?}");
         }

@@ -95,7 +95,7 @@ impl HostDialer {
         TlsClient::new(truststore, SETTING, own, bridge.tls, bridge.alpn.as_deref()).map(Some)
     }
 
-    /// The content of the password file, without a final line break. MQTT allows 65,535 bytes.
+    /// The content of the password file, without final line breaks. MQTT allows 65,535 bytes.
     fn password(&self, bridge: &BridgeDefinition) -> Result<Option<Secret<Vec<u8>>>, NetError> {
         let Some(path) = self.path(bridge.password_file.as_ref())? else {
             return Ok(None);
@@ -105,8 +105,7 @@ impl HostDialer {
             .and_then(|it| it.take(u16::MAX.into()).read_to_end(&mut password));
         read.map_err(|error| failed(format!("cannot read {path} ({SETTING}): {error}")))?;
         let mut password = highwater_text::without_mark(password);
-        password.pop_if(|it| *it == b'\n');
-        password.pop_if(|it| *it == b'\r');
+        while password.pop_if(|it| b"\r\n".contains(it)).is_some() {}
         Ok(Some(Secret::new(password)))
     }
 }

@@ -63,7 +63,7 @@ pub fn write(topic: &str, partition: i32, record: &WireRecord) -> Value {
 /// # Errors
 /// A message that describes why the line is invalid.
 pub fn read(line: &[u8], now_ms: i64) -> Result<(WireRecord, Option<i32>), String> {
-    let value: Value = serde_json::from_slice(line).map_err(|error| not_json(&error))?;
+    let value: Value = serde_json::from_slice(line).map_err(|error| not_json(line, &error))?;
     let Value::Object(mut fields) = value else {
         return Err("expected a JSON object".to_owned());
     };
@@ -105,7 +105,10 @@ pub fn read(line: &[u8], now_ms: i64) -> Result<(WireRecord, Option<i32>), Strin
 }
 
 /// The parser's error message without its line number, which is always 1.
-fn not_json(error: &serde_json::Error) -> String {
+fn not_json(line: &[u8], error: &serde_json::Error) -> String {
+    if highwater_text::decode(line, &[]).is_err() {
+        return "it is not UTF-8 text".to_owned();
+    }
     let text = error.to_string();
     let what = text.split(" at line ").next().unwrap_or(&text);
     format!("invalid JSON at column {}: {what}", error.column())
@@ -188,6 +191,7 @@ mod tests {
     fn an_invalid_line_gets_a_specific_error() {
         for (line, why) in [
             ("[]", "expected a JSON object"),
+            ("{\0}\0", "it is not UTF-8 text"),
             (r#"{"key":1}"#, "key is not a string"),
             (
                 r#"{"key":"a","key_base64":"YQ=="}"#,

@@ -145,7 +145,7 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Reads a password or token: one line of text, whose line break is optional.
+/// Reads a password or token: one line of text, which line breaks may follow.
 ///
 /// # Errors
 /// [`LoginError::File`], with `role` as the file's description.
@@ -155,10 +155,11 @@ pub fn read_secret(path: &Path, role: &'static str) -> Result<Secret, LoginError
     let limit = 2 * (SECRET_BYTES_MAX as u64 + 4);
     let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
     let read = read.and_then(|_| Ok(highwater_text::decode(&bytes, &[])?));
-    let lines = Vec::from_iter(read.as_deref().unwrap_or_default().lines());
+    let text = read.as_deref().unwrap_or_default();
+    let lines = Vec::from_iter(text.trim_end_matches(['\r', '\n']).lines());
     let why = match (&read, &lines[..]) {
         (Err(error), _) => reason(error),
-        (_, [] | [""]) => "it is empty".to_owned(),
+        (_, []) => "it is empty".to_owned(),
         (_, [line]) if line.len() <= SECRET_BYTES_MAX => {
             return Ok(Secret::from(*line));
         }

@@ -55,7 +55,8 @@ impl HookEndpoint {
         let mut url: Uri = hook.url.parse().map_err(|_| invalid())?;
         if let Some(query) = &hook.query {
             let whole = format!("{url}?{}", query.expose().trim_start_matches('?')).parse();
-            url = whole.map_err(|_| "login.hook.query must be percent-encoded.")?;
+            let whole = whole.ok().filter(|_| !query.expose().contains('#'));
+            url = whole.ok_or("login.hook.query must be percent-encoded.")?;
         }
         let (host, has_tls) = (
             url.host().ok_or_else(invalid)?,

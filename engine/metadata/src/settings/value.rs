@@ -86,8 +86,10 @@ pub fn shown_key(text: &str) -> Cow<'_, str> {
     let name = name.unwrap_or_default();
     let is_whole = name.len() == text.len();
     let is_word = is_whole && !name.contains(|letter: char| letter.is_ascii_digit());
+    let is_upper_case = name.contains('.')
+        && (name.chars()).all(|letter| letter.is_ascii_uppercase() || letter == '.');
     let is_name = (name.contains('.') || is_word)
-        && name.starts_with(|letter: char| letter.is_ascii_lowercase())
+        && (name.starts_with(|letter: char| letter.is_ascii_lowercase()) || is_upper_case)
         && name.len() <= NAME_LEN_MAX
         && name
             .split(SEPARATORS)
@@ -108,6 +110,7 @@ mod tests {
         for (text, shown) in [
             ("log.retenion.ms", "log.retenion.ms"),
             ("listener.name.OUT.ssl.x", "listener.name.OUT.ssl.x"),
+            ("NUM.PARTITIONS", "NUM.PARTITIONS"),
             ("data_directory", "data_directory"),
             ("backup.encryption.key:abc", "backup.encryption.key[hidden]"),
             ("backup.encyption.key abc", "backup.encyption.key[hidden]"),

@@ -54,7 +54,11 @@ impl ProduceArgs {
 impl Format {
     /// Whether `line` stands for no record.
     pub(super) fn skips(&self, line: &[u8]) -> bool {
-        self.input == Input::Jsonl && line.trim_ascii().is_empty()
+        match self.input {
+            Input::Jsonl => line.trim_ascii().is_empty(),
+            Input::Lines => line.is_empty() && self.key_separator.is_some(),
+            Input::Binary => false,
+        }
     }
 
     /// Parses `line` into a record and its partition. Records without a key go to the next partition in
