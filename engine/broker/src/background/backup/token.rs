@@ -23,8 +23,8 @@ use crate::background::remote::{
 use crate::base::context::BrokerContext;
 use crate::control::controller::requests::commit_rejection;
 
-/// The time between two renewals. Each leaves a delete marker in a versioned bucket.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+/// The time between two renewals while no tier and no backup changes.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// A takeover skips this many generations, which a running owner may be about to use.
 const SKIPPED_GENERATIONS: u64 = 1_000;
 
@@ -44,8 +44,8 @@ impl TokenKeeper {
     /// Runs until the broker stops.
     pub(super) async fn run(self) {
         let ctx = &self.ctx;
-        // The store and the time of the last renewal.
-        let mut renewed: Option<(ClusterStore, Duration)> = None;
+        // The store, the count of changes and the time of the last renewal.
+        let mut renewed: Option<(ClusterStore, u64, Duration)> = None;
         while !ctx.is_stopping() {
             let Some(store) = ctx
                 .metadata
@@ -57,14 +57,15 @@ impl TokenKeeper {
                 ctx.runtime.sleep(interval::OBJECT_STORE).await;
                 continue;
             };
-            let (is_taking_over, now) = (is_taking_over(&ctx.metadata.state()), ctx.runtime.mono());
-            renewed.take_if(|(old, at)| {
-                !old.is_same_client(&store) || is_taking_over || now >= *at + RENEWAL_INTERVAL
+            let changes = change_count(&ctx.metadata.state());
+            let now = ctx.runtime.mono();
+            renewed.take_if(|(old, count, at)| {
+                !old.is_same_client(&store) || *count != changes || now >= *at + IDLE_INTERVAL
             });
             let mut pause = OWNER_CHECK_INTERVAL;
             if renewed.is_none() {
                 match self.renew(&store).await {
-                    Ok(()) => renewed = Some((store, now)),
+                    Ok(()) => renewed = Some((store, changes, now)),
                     Err(error) => {
                         pause = interval::BLOCKED_RETRY;
                         self.report(&error);
@@ -272,6 +273,13 @@ fn renewal(token: StoreToken) -> MetadataRecord {
     }
 }
 
-fn is_taking_over(state: &MetadataState) -> bool {
-    state.store_owner(state.store_token()) == StoreOwner::TakingOver
+/// A number that changes with the tiers and the backups, and when a takeover is requested.
+fn change_count(state: &MetadataState) -> u64 {
+    let is_taking_over = state.store_owner(state.store_token()) == StoreOwner::TakingOver;
+    let others = [state.backups().last_id, is_taking_over.into()];
+    state
+        .tiers()
+        .map(|(_, tier)| tier.sequence)
+        .chain(others)
+        .fold(0, u64::wrapping_add)
 }
