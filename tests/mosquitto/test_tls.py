@@ -232,7 +232,6 @@ def test_openssl_maps_principals_reloads_and_revokes(launcher):
 
 
 @pytest.mark.parametrize("name, extension, host, failing, error, working", [
-    ("localhost", None, "localhost", "", "tls.provider=openssl", "tls.provider=openssl"),
     ("127.0.0.1", LEAF, "127.0.0.1", "", "tls.provider=openssl", "tls.provider=openssl"),
     ("other", None, "localhost", "tls.provider=openssl", "hostname mismatch", "tls.verify.hostname=false"),
     ("other", None, "127.0.0.1", "tls.provider=openssl", "IP address mismatch", "tls.verify.hostname=false"),
@@ -248,6 +247,23 @@ def test_a_bridge_reaches_a_broker_with_an_old_certificate(launcher, name, exten
         f"{bridge} mqtts://{host}:{remote.port} in={bridge} cert.file=edge.pem {options}" for bridge, options in bridges.items())})
     await_log(world, error)
     await_log(world, "self-signed certificate in certificate chain")
+    client = world.subscriber("#")
+    equal({message.topic for message in client.take(1) + client.drain()}, {"good"}, "bridges that received")
+
+
+@pytest.mark.parametrize("provider", ["", "tls.provider=openssl"])
+def test_a_bridge_accepts_version_1_certificates_of_its_ca_and_for_its_host(launcher, provider):
+    ca = issue(launcher.directory, "ca")
+    issue(launcher.directory, "stranger")
+    issue(launcher.directory, "edge", ca)
+    remote = Site(launcher, "mosquitto", issue(launcher.directory, "localhost", ca), ca)
+    bridges = {"good": ("localhost", "ca"), "misnamed": ("127.0.0.1", "ca"), "untrusted": ("localhost", "stranger")}
+    remote.world.connect().publish(*(Message(bridge, b"on", 1, retain=True) for bridge in bridges))
+    world = highwater(launcher, {"mqtt.bridge.files.dir": launcher.directory, "mqtt.bridges": ",".join(
+        f"{bridge} mqtts://{host}:{remote.port} in={bridge} cert.file=edge.pem ca.file={trusted}.pem {provider}"
+        for bridge, (host, trusted) in bridges.items())})
+    for bridge in ("misnamed", "untrusted"):
+        await_log(world, f"bridge {bridge} to {bridges[bridge][0]}:{remote.port}: cannot connect")
     client = world.subscriber("#")
     equal({message.topic for message in client.take(1) + client.drain()}, {"good"}, "bridges that received")
 
