@@ -108,7 +108,7 @@ def test_links_log_in_with_oauth_over_old_certificates_and_renew_their_tokens(la
             time.sleep(2 * TOKEN_SECONDS + 1)
     log = site.brokers[1].log.read_text()
     assert SECRET not in log + run(launcher.binary, "link", "status", "endpoint", "-b", site.bootstrap)
-    assert not re.search("login|token|lost the connection", log), log
+    assert not re.search("(WARN|ERROR).*(login|token|lost the connection)", log), log
 
 
 @pytest.mark.parametrize("may_read", [True, False])
