@@ -7,7 +7,8 @@ use highwater_runtime::{BLOCK_BYTES, DiskError, block_buffer};
 
 use crate::Journal;
 use crate::files::Active;
-use crate::format::{Entry, FRAME_BYTES_MAX, HEADER_BYTES, dir_of};
+use crate::format::{Entry, FRAME_BYTES_MAX, HEADER_BYTES, WHOLE_FILE, dir_of};
+use crate::runs::{RunId, Span};
 
 /// A commit that collects entries. A journal has one at a time, until [`Commit::write`] returns.
 #[must_use = "entries are durable only after the commit is written"]
@@ -99,23 +100,14 @@ impl Commit {
     pub fn add(&mut self, path: &str, mut position: u64, parts: &[Content<'_>]) -> bool {
         let stored_len: usize = parts.iter().map(|part| part.stored().len()).sum();
         let plain_len: u64 = parts.iter().map(|part| part.plain_len()).sum();
-        let len = self.frame.len() + parts.len() * (Entry::FIXED_BYTES + path.len()) + stored_len;
-        let room = self.active.as_ref().map_or(0, Active::free_bytes);
-        let mut inner = self.journal.lock();
-        let end = position + plain_len;
-        let add = || {
-            inner
-                .state
-                .add_entry(dir_of(path), position, end, self.began)
+        let len = parts.len() * (Entry::FIXED_BYTES + path.len()) + stored_len;
+        let span = Span::Appended {
+            start: position,
+            end: position + plain_len,
         };
-        let Some(run) = (len as u64 <= room && len <= FRAME_BYTES_MAX)
-            .then(add)
-            .flatten()
-        else {
-            inner.counts.rejected += 1;
+        let Some(run) = self.admit(path, len, span) else {
             return false;
         };
-        drop(inner);
         for part in parts {
             let entry = Entry {
                 run,
@@ -129,6 +121,39 @@ impl Commit {
         }
         self.saved_len += plain_len.saturating_sub(stored_len as u64);
         true
+    }
+
+    /// Adds `content` as the whole new content of the file `path`, whose directory must be durable.
+    /// The file does not change unless the entry is replayed. After the owner has replaced the file,
+    /// it awaits [`Journal::release_replacement`]. An owner has one such file.
+    ///
+    /// Returns false if the journal is absent or full: the caller replaces the file instead.
+    pub fn replace(&mut self, path: &str, content: &[u8]) -> bool {
+        let len = Entry::FIXED_BYTES + path.len() + content.len();
+        let Some(run) = self.admit(path, len, Span::Whole) else {
+            return false;
+        };
+        let entry = Entry {
+            run,
+            path,
+            position: WHOLE_FILE,
+            is_encoded: false,
+            bytes: content,
+        };
+        entry.encode(&mut self.frame);
+        true
+    }
+
+    /// Returns the run for `entries_len` bytes of entries, or `None` if they do not fit.
+    fn admit(&self, path: &str, entries_len: usize, span: Span) -> Option<RunId> {
+        let len = self.frame.len() + entries_len;
+        let room = self.active.as_ref().map_or(0, Active::free_bytes);
+        let mut inner = self.journal.lock();
+        let run = (len as u64 <= room && len <= FRAME_BYTES_MAX)
+            .then(|| inner.state.add_entry(dir_of(path), span, self.began))
+            .flatten();
+        inner.counts.rejected += u64::from(run.is_none());
+        run
     }
 
     /// Makes the entries durable. The future must run to completion.

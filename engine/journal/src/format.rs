@@ -29,6 +29,9 @@ pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
 /// The bit of `bytes_len` that marks an encoded entry.
 const ENCODED: u32 = 1 << 31;
 
+/// The position of an entry whose bytes are the whole content of its file.
+pub(crate) const WHOLE_FILE: u64 = u64::MAX;
+
 /// Restores the bytes of an encoded entry; `None` if it is malformed. Any input is safe.
 pub type Decode = fn(&[u8]) -> Option<Vec<u8>>;
 

@@ -130,6 +130,16 @@ impl Journal {
         self.end_runs(dir, Runs::finish_fsync);
     }
 
+    /// Records that the owner of `dir` has durably replaced the file of [`crate::Commit::replace`], and
+    /// waits until no replay can put older content back.
+    ///
+    /// # Errors
+    /// As [`Journal::release`].
+    pub async fn release_replacement(&self, dir: &str) -> Result<(), DiskError> {
+        self.end_runs(dir, Runs::end_replacement);
+        self.release(dir).await
+    }
+
     /// Ends the runs of `dir` without an fsync, because its files are no longer needed.
     pub fn discard(&self, dir: &str) {
         self.end_runs(dir, Runs::end_all);
@@ -202,7 +212,8 @@ impl Journal {
         }
     }
 
-    /// Allows [`crate::Content::Encoded`], once no release that cannot replay it opens the directory.
+    /// Allows [`crate::Content::Encoded`] and [`crate::Commit::replace`], once no release that cannot
+    /// replay them opens the directory.
     pub fn allow_encoded(&self) {
         self.0.allows_encoded.store(true, Ordering::Relaxed);
     }

@@ -9,7 +9,7 @@
 //! ```
 //! Replay applies every run that is not released. So the owner of a file must await
 //! [`Journal::release`] before it shortens, replaces or removes the file. An owner is identified by
-//! its directory, and has entries for one file at a time.
+//! its directory, and appends to one file at a time. It may also record the whole content of one small file.
 //!
 //! The files are specified in `docs/format/journal.md`.
 

@@ -8,7 +8,7 @@ use highwater_runtime::{Disk, DiskError, DiskErrorKind, Runtime};
 
 use crate::Journal;
 use crate::files::Files;
-use crate::format::{DIR, Decode, Entry, dir_of};
+use crate::format::{DIR, Decode, Entry, WHOLE_FILE, dir_of};
 use crate::manifest::{COUNTER_END, Manifest, ManifestFile};
 use crate::reader::scan;
 use crate::replay::Replay;
@@ -123,6 +123,9 @@ pub fn needs_replay(disk: &Disk, decode: Decode) -> Result<bool, DiskError> {
         let Some(bytes) = entry.restored(decode) else {
             return false;
         };
+        if entry.position == WHOLE_FILE {
+            return disk.read(entry.path).is_ok_and(|found| found == *bytes);
+        }
         let mut found = vec![0; bytes.len()];
         let read = disk
             .open(entry.path)

@@ -1,14 +1,16 @@
 //! Writes the entries of live runs to their files again, and fsyncs the files.
 //!
 //! Entries are written even over equal bytes: after a failed fsync, the page cache may hold bytes
-//! that it will never write. Replay creates and shortens no file, and may be repeated.
+//! that it will never write. Replay creates and shortens no file that is appended to, and may be
+//! repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_runtime::{Disk, DiskError, DiskErrorKind, File, Runtime};
+use bytes::Bytes;
+use highwater_runtime::{Disk, DiskError, DiskErrorKind, DiskFuture, File, Runtime};
 use highwater_types::{Knob, plant};
 
-use crate::format::{Decode, dir_of};
+use crate::format::{Decode, WHOLE_FILE, dir_of};
 use crate::manifest::{Manifest, ManifestFile};
 use crate::reader::scan;
 use crate::restore::Unrestored;
@@ -29,13 +31,19 @@ pub(crate) struct Replay {
 
 /// A file with entries.
 pub(crate) struct Target {
-    file: Result<File, DiskError>,
+    file: Result<Destination, DiskError>,
     pub(crate) runs: BTreeSet<RunId>,
     /// Bytes that belong at `position` and are not written yet.
     pending: Vec<u8>,
     position: u64,
     /// Whether an entry began after the end of the file, and was skipped.
     has_gap: bool,
+}
+
+enum Destination {
+    Appended(File),
+    /// The content of the file's last entry.
+    Replaced(Bytes),
 }
 
 /// Writes the entries of the journal on `disk` to their files, as a startup would, but fsyncs and
@@ -47,11 +55,17 @@ pub fn replay_in_place(disk: &Disk, decode: Decode) -> Result<(), DiskError> {
     let Some((_, manifest)) = ManifestFile::open(disk)? else {
         return Ok(());
     };
-    (0..manifest.files.len())
-        .try_fold(Replay::default(), |replay, at| {
-            replay.apply(disk, decode, &manifest, at)
-        })
-        .map(drop)
+    let replay = (0..manifest.files.len()).try_fold(Replay::default(), |replay, at| {
+        replay.apply(disk, decode, &manifest, at)
+    })?;
+    for (path, target) in &replay.targets {
+        if let Ok(Destination::Replaced(content)) = &target.file {
+            // As for other files, an error shows in their content.
+            let _ = disk.remove(path);
+            let _ = disk.create(path).and_then(|file| file.append(&[content]));
+        }
+    }
+    Ok(())
 }
 
 impl Replay {
@@ -73,8 +87,8 @@ impl Replay {
                 .await?;
         }
         // All fsyncs start before the first is awaited.
-        let targets = replay.targets.values_mut();
-        let syncs = targets.filter_map(|it| Some((it.file.as_ref().ok()?.sync(), it)));
+        let targets = replay.targets.iter_mut();
+        let syncs = targets.filter_map(|(path, it)| Some((it.sync(runtime.disk(), path)?, it)));
         for (sync, target) in Vec::from_iter(syncs) {
             if let Err(error) = sync.await {
                 on_sync_error();
@@ -121,7 +135,7 @@ impl Replay {
                 return target.push(entry.run, entry.position, &bytes);
             }
             let target = self.targets.entry(entry.path.to_owned());
-            (target.or_insert(Target::open(disk, entry.path))).push(
+            (target.or_insert(Target::open(disk, entry.path, entry.position))).push(
                 entry.run,
                 entry.position,
                 &bytes,
@@ -134,9 +148,12 @@ impl Replay {
 }
 
 impl Target {
-    fn open(disk: &Disk, path: &str) -> Self {
+    fn open(disk: &Disk, path: &str, position: u64) -> Self {
         Self {
-            file: disk.open(path),
+            file: match position {
+                WHOLE_FILE => Ok(Destination::Replaced(Bytes::new())),
+                _ => disk.open(path).map(Destination::Appended),
+            },
             runs: BTreeSet::new(),
             pending: Vec::new(),
             position: 0,
@@ -146,6 +163,10 @@ impl Target {
 
     fn push(&mut self, run: RunId, position: u64, bytes: &[u8]) {
         self.runs.insert(run);
+        if let (Ok(Destination::Replaced(content)), WHOLE_FILE) = (&mut self.file, position) {
+            *content = Bytes::copy_from_slice(bytes);
+            return;
+        }
         let len = self.pending.len();
         if len >= WRITE_BYTES.get() || position.checked_sub(self.position) != Some(len as u64) {
             self.write();
@@ -154,9 +175,18 @@ impl Target {
         self.pending.extend_from_slice(bytes);
     }
 
+    fn sync(&self, disk: &Disk, path: &str) -> Option<DiskFuture> {
+        Some(match self.file.as_ref().ok()? {
+            Destination::Appended(file) => file.sync(),
+            Destination::Replaced(content) => disk.publish(path, content.clone()),
+        })
+    }
+
     fn write(&mut self) {
         let pending = std::mem::take(&mut self.pending);
-        let Ok(file) = &self.file else { return };
+        let Ok(Destination::Appended(file)) = &self.file else {
+            return;
+        };
         if self.position > file.len() {
             self.has_gap = true;
         } else if !pending.is_empty()

@@ -19,6 +19,7 @@ struct Run {
 
 /// ```text
 ///  Open --begin_fsync--> Fsyncing --finish_fsync--> ended
+///  Replacing --end_replacement--> ended
 ///  any status --fail--> Failed --end_all--> ended
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,8 +29,26 @@ enum Status {
         end: u64,
     },
     Fsyncing,
+    /// Each entry has the whole content of a second file.
+    Replacing,
     /// No fsync counts until the entries have been replayed.
     Failed,
+}
+
+/// The part of its file that an entry holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Span {
+    Appended { start: u64, end: u64 },
+    Whole,
+}
+
+impl From<Span> for Status {
+    fn from(last: Span) -> Self {
+        match last {
+            Span::Appended { end, .. } => Self::Open { end },
+            Span::Whole => Self::Replacing,
+        }
+    }
 }
 
 /// An open run whose owner has not been asked to fsync yet.
@@ -97,24 +116,27 @@ impl Runs {
         runs.any(|run| run.status == Status::Failed && run.files.contains(&file))
     }
 
-    /// Adds an entry in journal file `file` to the open run of `dir`, if there is one.
-    pub(crate) fn extend(&mut self, dir: &str, file: u64, start: u64, end: u64) -> Option<RunId> {
-        let run = self.by_dir.get_mut(dir)?.last_mut()?;
+    /// Adds an entry in journal file `file` to the run of `dir` that it continues, if there is one.
+    pub(crate) fn extend(&mut self, dir: &str, file: u64, span: Span) -> Option<RunId> {
+        let mut runs = self.by_dir.get_mut(dir)?.iter_mut().rev();
+        let run = runs.find(|run| (run.status == Status::Replacing) == (span == Span::Whole))?;
         if run.status == Status::Fsyncing {
             return None;
         }
-        assert_eq!(
-            run.status,
-            Status::Open { end: start },
-            "a gap in the entries of {dir}"
-        );
-        run.status = Status::Open { end };
+        if let Span::Appended { start, .. } = span {
+            assert_eq!(
+                run.status,
+                Status::Open { end: start },
+                "a gap in the entries of {dir}"
+            );
+        }
+        run.status = span.into();
         run.files = *run.files.start()..=file;
         Some(run.id)
     }
 
-    /// Begins a run with an entry in journal file `file` that ends at position `end`.
-    pub(crate) fn begin(&mut self, dir: &str, file: u64, end: u64, now: Duration) -> RunId {
+    /// Begins a run with an entry in journal file `file`.
+    pub(crate) fn begin(&mut self, dir: &str, file: u64, span: Span, now: Duration) -> RunId {
         let id = self.next;
         self.next.0 += 1;
         self.queue.insert(
@@ -130,7 +152,7 @@ impl Runs {
             Run {
                 id,
                 files: file..=file,
-                status: Status::Open { end },
+                status: span.into(),
             },
         );
         id
@@ -174,20 +196,26 @@ impl Runs {
     }
 
     pub(crate) fn begin_fsync(&mut self, dir: &str) {
-        self.set_status(dir, Status::Fsyncing);
+        self.set_status(dir, Status::Fsyncing, |old| {
+            matches!(old, Status::Open { .. })
+        });
     }
 
     pub(crate) fn fail(&mut self, dir: &str) {
-        self.set_status(dir, Status::Failed);
+        self.set_status(dir, Status::Failed, |_| true);
     }
 
-    fn set_status(&mut self, dir: &str, status: Status) {
-        for run in self.by_dir.get_mut(dir).into_iter().flatten() {
+    fn set_status(&mut self, dir: &str, status: Status, changes: fn(Status) -> bool) {
+        let runs = self.by_dir.get_mut(dir).into_iter().flatten();
+        for run in runs.filter(|run| changes(run.status)) {
             self.queue.remove(&run.id);
-            if run.status != Status::Failed {
-                run.status = status;
-            }
+            run.status = status;
         }
+    }
+
+    /// Ends the run that replaces a file. Returns whether there was one.
+    pub(crate) fn end_replacement(&mut self, dir: &str) -> bool {
+        self.end(dir, |run| run.status == Status::Replacing)
     }
 
     /// Ends the runs that the fsync covered. Returns whether there were any.
@@ -218,7 +246,10 @@ impl Runs {
     #[track_caller]
     fn check(&self) {
         let (queued, dirs, count) = (self.queue.len(), self.by_dir.len(), self.count);
-        assert!(queued <= dirs, "{dirs} directories have {queued} open runs");
+        assert!(
+            queued <= 2 * dirs,
+            "{dirs} directories have {queued} open runs"
+        );
         assert!(dirs <= count, "{dirs} directories have {count} runs");
     }
 }
@@ -227,13 +258,30 @@ impl Runs {
 mod tests {
     use super::*;
 
+    fn appended(start: u64, end: u64) -> Span {
+        Span::Appended { start, end }
+    }
+
+    #[test]
+    fn a_replacement_and_the_appends_of_one_directory_end_separately() {
+        let mut runs = Runs::default();
+        let appends = runs.begin("a", 0, appended(0, 10), Duration::ZERO);
+        assert_eq!(runs.extend("a", 0, Span::Whole), None);
+        let whole = runs.begin("a", 0, Span::Whole, Duration::ZERO);
+        assert_eq!(runs.extend("a", 0, appended(10, 20)), Some(appends));
+        runs.begin_fsync("a");
+        assert!(runs.finish_fsync("a"));
+        assert_eq!(runs.extend("a", 1, Span::Whole), Some(whole));
+        assert!(runs.end_replacement("a") && !runs.has("a"));
+    }
+
     #[test]
     fn an_fsync_does_not_cover_entries_that_were_added_after_it_began() {
         let mut runs = Runs::default();
-        runs.begin("a", 0, 10, Duration::ZERO);
+        runs.begin("a", 0, appended(0, 10), Duration::ZERO);
         runs.begin_fsync("a");
-        assert_eq!(runs.extend("a", 1, 10, 20), None);
-        let later = runs.begin("a", 1, 20, Duration::ZERO);
+        assert_eq!(runs.extend("a", 1, appended(10, 20)), None);
+        let later = runs.begin("a", 1, appended(10, 20), Duration::ZERO);
         assert!(runs.finish_fsync("a"));
         assert_eq!(
             (runs.ids(), runs.needs(0), runs.needs(1)),
@@ -244,7 +292,7 @@ mod tests {
     #[test]
     fn no_fsync_ends_a_failed_run() {
         let mut runs = Runs::default();
-        runs.begin("a", 0, 10, Duration::ZERO);
+        runs.begin("a", 0, appended(0, 10), Duration::ZERO);
         runs.fail("a");
         runs.begin_fsync("a");
         assert!(!runs.finish_fsync("a") && runs.pins(0));

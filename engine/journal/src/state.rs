@@ -9,7 +9,7 @@ use highwater_types::Knob;
 
 use crate::files::Files;
 use crate::manifest::Manifest;
-use crate::runs::{RunId, Runs};
+use crate::runs::{RunId, Runs, Span};
 
 /// A run of this age is reclaimed even if the journal has room, so that checkpoints advance.
 const RUN_AGE_MAX: Knob<Duration> = Knob::new("journal.run.age.ms", Duration::from_secs(180));
@@ -108,17 +108,11 @@ impl State {
     }
 
     /// Returns the run of a new entry of `dir`, or `None` if the journal cannot take it.
-    pub(crate) fn add_entry(
-        &mut self,
-        dir: &str,
-        start: u64,
-        end: u64,
-        now: Duration,
-    ) -> Option<RunId> {
+    pub(crate) fn add_entry(&mut self, dir: &str, span: Span, now: Duration) -> Option<RunId> {
         let file = self.files.active()?.sequence;
         let has_room = self.runs.count() < self.runs_max;
-        let extended = self.runs.extend(dir, file, start, end);
-        extended.or_else(|| has_room.then(|| self.runs.begin(dir, file, end, now)))
+        let extended = self.runs.extend(dir, file, span);
+        extended.or_else(|| has_room.then(|| self.runs.begin(dir, file, span, now)))
     }
 
     /// Records a successful commit of `len` bytes, which restore `saved_len` more.

@@ -58,8 +58,8 @@ pub use local_log::{
     TimestampAndOffset,
 };
 pub use log::{
-    Appended, CleanLimits, Log, ReadSlice, ReplaceError, Replacement, ReplicaAppended,
-    ReplicaSlice, ResolveLimits, RetentionOutcome, SwapReason, SyncDone, SyncJob,
+    Appended, CleanLimits, JournalCommit, Log, ReadSlice, ReplaceError, Replacement,
+    ReplicaAppended, ReplicaSlice, ResolveLimits, RetentionOutcome, SwapReason, SyncDone, SyncJob,
     SyncedReplacement, UnverifiedSlice,
 };
 pub use meta::{stored_epochs, stored_is_compacted, stored_start};

@@ -72,7 +72,7 @@ pub use replace::{ReplaceError, Replacement, SyncedReplacement};
 pub use replica::{ReplicaAppended, ReplicaSlice};
 pub use retain::RetentionOutcome;
 pub use swap::SwapReason;
-pub use sync::{SyncDone, SyncJob};
+pub use sync::{JournalCommit, SyncDone, SyncJob};
 
 use compaction::Compaction;
 use journaled::Journaled;

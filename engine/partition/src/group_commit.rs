@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use highwater_journal::{Commit, Journal};
-use highwater_log::SyncDone;
+use highwater_log::JournalCommit;
 use highwater_runtime::task::yield_now;
 use highwater_runtime::{Lock, Runtime};
 use highwater_types::Knob;
@@ -198,7 +198,7 @@ impl fmt::Debug for GroupCommit {
 }
 
 /// Adds the unsynced records of `partition` to `commit`, or else starts a sync job for them.
-fn add_to_commit(partition: &Arc<Partition>, commit: &mut Commit) -> Option<SyncDone> {
+fn add_to_commit(partition: &Arc<Partition>, commit: &mut Commit) -> Option<JournalCommit> {
     let state = &mut *partition.lock();
     let is_online = state.lifecycle.is_online();
     let done = is_online
@@ -214,7 +214,7 @@ fn add_to_commit(partition: &Arc<Partition>, commit: &mut Commit) -> Option<Sync
 /// Advances the high watermark of `partition` after a commit, and begins its next sync.
 fn finish_journal_commit(
     partition: &Arc<Partition>,
-    done: SyncDone,
+    done: JournalCommit,
     is_durable: bool,
     buffers: &WriteBuffers,
 ) {

@@ -45,7 +45,7 @@ impl Log {
     pub fn follow_start(&mut self, start: Offset) -> Result<Offset, LogError> {
         let end = self.end();
         if start <= end {
-            self.advance_start(start);
+            self.request_start(start);
         } else if self.local.start == end {
             let created_ms = self.local.segments.active().created_ms;
             self.reset_to(start, created_ms)?;
@@ -77,7 +77,7 @@ impl Log {
         }
         self.removals.on_reset();
         self.compaction.invalidate_passes();
-        let needs_meta = self.meta.durable_start() != start;
+        let needs_meta = self.meta.durable_start() != start || self.meta.is_in_journal();
         self.sync
             .on_reset(SyncPoint::start_of(&self.local.segments[0]), needs_meta);
         self.local.start = start;

@@ -4,7 +4,7 @@
 //! first sync job after a roll, a truncation or a reset releases them, so no sealed segment is
 //! shortened, replaced or removed while replay could still write to it.
 
-use highwater_journal::{Commit, Journal};
+use highwater_journal::{BufferRoom, Commit, Journal};
 use highwater_runtime::DiskError;
 use highwater_types::{SegmentNo, plant};
 
@@ -80,6 +80,19 @@ impl Journaled {
     pub(super) fn has_buffered(&self, segment: &Segment, position: u64) -> bool {
         self.is_enabled
             && (self.uncommitted.as_ref()).is_some_and(|appends| appends.covers(segment, position))
+    }
+
+    /// Whether a commit can take `partition.meta`. Replay needs free space to write it.
+    pub(super) fn takes_meta(&self) -> bool {
+        self.is_enabled
+            && self.journal().is_some_and(|journal| {
+                journal.allows_encoded() && journal.buffer_room() == BufferRoom::UntilWrite
+            })
+    }
+
+    /// The journal that the log has used, if any.
+    pub(super) fn journal(&self) -> Option<&Journal> {
+        self.uncommitted.as_ref().map(Uncommitted::journal)
     }
 
     /// Whether the next commit needs the write buffer.
@@ -160,7 +173,7 @@ impl Journaled {
     /// Begins a job that fsyncs all entries, and releases them unless their segment is `active`.
     pub(super) fn begin_fsync(&mut self, dir: &str, active: SegmentNo) -> Option<Reclaim> {
         self.unreleased.as_ref()?;
-        let journal = self.uncommitted.as_ref()?.journal().clone();
+        let journal = self.journal()?.clone();
         journal.begin_fsync(dir);
         let releases = self
             .unreleased

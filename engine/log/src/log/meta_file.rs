@@ -12,12 +12,18 @@ use crate::meta::PartitionMeta;
 ///                         ^      retry         | NoSpace
 ///                         '------- stalled <---'
 /// ```
+/// If only the log start offset has changed, a commit of the journal may take the new content instead.
+/// The file is then written by the next sync job.
 #[derive(Debug, Default)]
 pub(super) struct MetaFile {
     /// The file exists, or may exist.
     exists: bool,
     /// The log start offset, the epochs or the compaction state differ from the file.
     is_dirty: bool,
+    /// The log start offset was advanced on request, and neither the file nor the journal has it.
+    has_new_start: bool,
+    /// Replay may replace the file. This is the log start offset of the last successful commit.
+    in_journal: Option<Offset>,
     /// The last sync job had no space for the file. No job starts for the file alone until
     /// [`MetaFile::retry`].
     is_stalled: bool,
@@ -65,7 +71,18 @@ impl MetaFile {
         self.exists
     }
 
-    /// The log start offset that survives a power loss.
+    /// The log start offset that survives a power loss, with the help of the journal.
+    pub(super) fn committed_start(&self) -> Offset {
+        (self.durable_start).max(self.in_journal.unwrap_or(Offset::ZERO))
+    }
+
+    /// Whether replay may replace the file.
+    pub(super) fn is_in_journal(&self) -> bool {
+        self.in_journal.is_some()
+    }
+
+    /// The log start offset in the file, if the file is durable. Only this one allows segments to be
+    /// removed.
     pub(super) fn durable_start(&self) -> Offset {
         self.durable_start
     }
@@ -77,12 +94,46 @@ impl MetaFile {
 
     /// Whether a sync job should start for this file alone.
     pub(super) fn needs_sync(&self) -> bool {
-        self.is_dirty && !self.is_stalled
+        (self.is_dirty || self.has_new_start) && !self.is_stalled
     }
 
-    /// Whether the next sync job writes the file.
-    pub(super) fn is_due(&self) -> bool {
+    /// Whether new records need the file to be written, so that the journal cannot make them durable.
+    pub(super) fn blocks_commits(&self) -> bool {
         self.is_dirty || self.is_epoch_deferred
+    }
+
+    /// Whether the log start offset is the only change that waits for a sync.
+    pub(super) fn has_only_new_start(&self) -> bool {
+        self.has_new_start && !self.is_dirty && self.start_before_loss.is_none()
+    }
+
+    /// Records a request to advance the log start offset.
+    pub(super) fn mark_new_start(&mut self) {
+        self.has_new_start = true;
+    }
+
+    /// Records that a commit has the new content, or that the journal had no room for it.
+    pub(super) fn begin_commit(&mut self, is_added: bool) {
+        (self.has_new_start, self.is_dirty) = (false, !is_added);
+        if is_added {
+            self.exists = true;
+            self.in_journal.get_or_insert(Offset::ZERO);
+        }
+    }
+
+    /// Records that the commit with the log start offset `start` has ended.
+    pub(super) fn finish_commit(&mut self, start: Offset, is_durable: bool) {
+        if is_durable {
+            self.in_journal = Some(start);
+        } else {
+            self.is_dirty = true;
+        }
+        self.check();
+    }
+
+    /// Has a sync job write the content that only the journal holds.
+    pub(super) fn leave_journal(&mut self) {
+        self.is_dirty |= self.is_in_journal();
     }
 
     pub(super) fn is_stalled(&self) -> bool {
@@ -146,8 +197,8 @@ impl MetaFile {
     /// Returns the log start offset that a new sync job must write, or `None` if the file is up to
     /// date. `start` is the current log start offset.
     pub(super) fn begin_write(&mut self, start: Offset) -> Option<Offset> {
-        let is_due = self.is_due();
-        (self.is_dirty, self.is_epoch_deferred) = (false, false);
+        let is_due = self.blocks_commits() || self.has_new_start || self.is_in_journal();
+        (self.is_dirty, self.is_epoch_deferred, self.has_new_start) = (false, false, false);
         self.exists |= is_due;
         is_due.then(|| self.start_before_loss.unwrap_or(start))
     }
@@ -162,7 +213,7 @@ impl MetaFile {
                 next_segment,
             } => {
                 (self.durable_start, self.synced_below) = (start, next_segment);
-                self.has_stale_epochs = false;
+                (self.has_stale_epochs, self.in_journal) = (false, None);
             }
             MetaWrite::NoSpace => (self.is_dirty, self.has_stale_epochs) = (true, true),
         }
@@ -171,7 +222,7 @@ impl MetaFile {
 
     #[track_caller]
     fn check(&self) {
-        let is_blank = self.durable_start == Offset::ZERO && self.synced_below == SegmentNo(0);
+        let is_blank = self.committed_start() == Offset::ZERO && self.synced_below == SegmentNo(0);
         assert!(self.exists || is_blank, "no file was written: {self:?}");
         assert!(
             self.has_stale_epochs || !self.is_stalled,

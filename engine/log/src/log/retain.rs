@@ -122,19 +122,28 @@ impl Log {
         });
         self.local.index_store.delete_from(first.no, 0);
         self.advance_start(self.local.segments[0].start);
+        // The segment's file stays until `partition.meta` itself has the log start offset.
+        self.meta
+            .mark_dirty_if(self.meta.durable_start() < first.end);
         self.snapshots
             .remove_old(&self.local, &self.meta, &self.removals);
     }
 
     pub(super) fn advance_start(&mut self, start: Offset) {
+        self.meta.mark_dirty_if(start > self.local.start);
+        self.request_start(start);
+    }
+
+    /// Like [`Log::advance_start`], but a commit of the journal may make the offset durable.
+    pub(super) fn request_start(&mut self, start: Offset) {
         if start > self.local.start {
             self.local.start = start;
             self.epochs.truncate_start(start);
-            self.meta.mark_dirty();
+            self.meta.mark_new_start();
         }
     }
 
-    /// Advances the log start offset to `offset` (DeleteRecords). Durable after the next sync job.
+    /// Advances the log start offset to `offset` (DeleteRecords). Durable after the next sync.
     /// The next [`Log::apply_retention`] deletes the segments that end below it. A lower `offset`
     /// has no effect.
     ///
@@ -149,7 +158,7 @@ impl Log {
                 end,
             });
         }
-        self.advance_start(offset);
+        self.request_start(offset);
         self.check();
         Ok(self.local.start)
     }
@@ -157,7 +166,7 @@ impl Log {
     /// The durable log start offset. A power loss does not move the log start below it.
     #[must_use]
     pub fn durable_start(&self) -> Offset {
-        self.meta.durable_start()
+        self.meta.committed_start()
     }
 
     /// Whether the last sync job had no space to persist the log start offset. No further job

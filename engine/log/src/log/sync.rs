@@ -6,7 +6,7 @@
 //! `synced` advances only when all of these are durable, so it never includes data that a power
 //! loss could drop.
 //!
-//! If only a few appended bytes are unsynced, a commit of the journal takes the place of the job. A
+//! If only a few appended bytes or a new log start offset are unsynced, a commit of the journal takes the place of the job. A
 //! later job, or a background fsync that runs beside further journal commits, then fsyncs the segment:
 //! see `journaled`.
 
@@ -50,6 +50,8 @@ struct EncodedMeta {
     content: Bytes,
     start: Offset,
     next_segment: SegmentNo,
+    /// The journal, if it holds an earlier content.
+    journal: Option<Journal>,
 }
 
 /// The proof that a [`SyncJob`] succeeded, for [`Log::finish_sync`].
@@ -59,6 +61,14 @@ pub struct SyncDone {
     snapshots: Vec<Offset>,
     meta: MetaWrite,
     checkpoint: Option<LogCheckpoint>,
+}
+
+/// What a log has added to a commit of the journal.
+#[derive(Clone, Copy, Debug)]
+pub struct JournalCommit {
+    point: SyncPoint,
+    /// The log start offset, if the commit has `partition.meta`.
+    start: Option<Offset>,
 }
 
 impl SyncDone {
@@ -104,11 +114,15 @@ impl SyncJob {
             content,
             start,
             next_segment,
+            journal,
         }) = self.meta
         {
             let path = format!("{}/{}", self.dir, crate::meta::FILE);
             match self.disk.publish(&path, content).await {
                 Ok(()) => {
+                    if let Some(journal) = journal {
+                        journal.release_replacement(&self.dir).await?;
+                    }
                     meta = MetaWrite::Published {
                         start,
                         next_segment,
@@ -152,9 +166,13 @@ impl Log {
     /// [`Log::finish_sync`] may cause such changes.
     #[must_use]
     pub fn has_unsynced_structure(&self) -> bool {
+        self.meta.needs_sync() || self.has_unsynced_files()
+    }
+
+    /// Like [`Log::has_unsynced_structure`], without `partition.meta`.
+    fn has_unsynced_files(&self) -> bool {
         !self.dirty.is_empty()
             || self.removals.has_leftovers()
-            || self.meta.needs_sync()
             || self.snapshots.needs_sync()
             || self.journaled.needs_fsync()
     }
@@ -190,21 +208,15 @@ impl Log {
                 }
             }
         }
-        let meta = self.meta.begin_write(self.local.start).map(|log_start| {
-            let meta = PartitionMeta {
-                topic_id: self.local.dir.topic_id,
-                partition: self.local.dir.name.partition,
-                log_start,
-                next_segment: self.local.segments.next_no(),
-                epochs: self.epochs.clone(),
-                compaction: self.compaction.state,
-                first_tombstone: self.compaction.first_tombstone,
-            };
-            self.compaction.in_flight = Some(meta.compaction);
+        let meta = self.meta.begin_write(self.local.start).map(|start| {
+            self.compaction.in_flight = Some(self.compaction.state);
             EncodedMeta {
-                content: meta.encode(),
-                start: log_start,
+                content: self.encode_meta(start),
+                start,
                 next_segment: self.local.segments.next_no(),
+                journal: (self.journaled.journal())
+                    .filter(|_| self.meta.is_in_journal())
+                    .cloned(),
             }
         });
         self.sync.begin_job();
@@ -219,6 +231,19 @@ impl Log {
                 || (self.sync.blocks_appends() && self.compaction.is_overstated()),
             ..self.job_for(files, entries)
         })
+    }
+
+    fn encode_meta(&self, log_start: Offset) -> Bytes {
+        let meta = PartitionMeta {
+            topic_id: self.local.dir.topic_id,
+            partition: self.local.dir.name.partition,
+            log_start,
+            next_segment: self.local.segments.next_no(),
+            epochs: self.epochs.clone(),
+            compaction: self.compaction.state,
+            first_tombstone: self.compaction.first_tombstone,
+        };
+        meta.encode()
     }
 
     fn job_for(&mut self, files: Vec<SegmentFile>, entries: Entries) -> SyncJob {
@@ -264,50 +289,62 @@ impl Log {
     /// journal holds.
     pub fn set_journal(&mut self, journal: Option<&Journal>) {
         self.journaled.set_journal(journal);
+        if journal.is_none() {
+            self.meta.leave_journal();
+        }
     }
 
     /// Whether a commit of the journal would make all changes durable.
     #[must_use]
     pub fn can_sync_via_journal(&self) -> bool {
         let (last, synced) = (self.local.segments.active(), self.sync.point());
+        let takes_meta = self.meta.has_only_new_start() && self.journaled.takes_meta();
+        let takes_records = if last.len == synced.position {
+            takes_meta
+        } else {
+            self.journaled.has_buffered(last, synced.position) && !self.meta.blocks_commits()
+        };
         last.no == synced.segment
-            && self.journaled.has_buffered(last, synced.position)
+            && takes_records
+            && (takes_meta || !self.meta.needs_sync())
             && self.local.failed.is_none()
             && self.sync.is_settled()
-            && !self.meta.is_due()
-            && !self.has_unsynced_structure()
+            && !self.has_unsynced_files()
     }
 
-    /// Like [`Log::begin_sync`], but adds the unsynced records to `commit`. Returns the argument for
-    /// [`Log::finish_journal_commit`], or `None` if they need a sync job.
-    pub fn begin_journal_commit(&mut self, commit: &mut Commit) -> Option<SyncDone> {
+    /// Like [`Log::begin_sync`], but adds the unsynced records and a new log start offset to `commit`.
+    /// Returns the argument for [`Log::finish_journal_commit`], or `None` if they need a sync job.
+    pub fn begin_journal_commit(&mut self, commit: &mut Commit) -> Option<JournalCommit> {
         if !self.can_sync_via_journal() {
             return None;
         }
-        let checkpoint = self.checkpoint();
-        let file = self.local.segments.active_mut().active_file();
-        let is_added = (self.journaled).add_to(
-            commit,
-            &self.local.dir.path,
-            file,
-            self.sync.point(),
-            checkpoint,
-        );
-        is_added.then(|| {
-            self.sync.begin_job();
-            SyncDone {
-                point: self.point_at_end(),
-                snapshots: Vec::new(),
-                meta: MetaWrite::Skipped,
-                checkpoint: None,
+        let mut point = *self.sync.point();
+        if self.sync.is_behind(self.local.segments.active()) {
+            let checkpoint = self.checkpoint();
+            let file = self.local.segments.active_mut().active_file();
+            if !(self.journaled).add_to(commit, &self.local.dir.path, file, &point, checkpoint) {
+                return None;
             }
-        })
+            point = self.point_at_end();
+        }
+        let mut start = None;
+        if self.meta.has_only_new_start() {
+            let content = self.encode_meta(self.local.start);
+            let is_added = commit.replace(&self.local.dir.meta_path(), &content);
+            self.meta.begin_commit(is_added);
+            start = is_added.then_some(self.local.start);
+        }
+        self.sync.begin_job();
+        Some(JournalCommit { point, start })
     }
 
-    /// Advances `synced` if the commit `is_durable`. Otherwise its records need a sync job.
-    pub fn finish_journal_commit(&mut self, done: SyncDone, is_durable: bool) {
+    /// Advances `synced` if the commit `is_durable`. Otherwise its changes need a sync job.
+    pub fn finish_journal_commit(&mut self, done: JournalCommit, is_durable: bool) {
         if !is_durable {
             self.sync.invalidate_job();
+        }
+        if let Some(start) = done.start {
+            self.meta.finish_commit(start, is_durable);
         }
         self.sync.finish_job(done.point);
         self.check();
@@ -320,6 +357,7 @@ impl Log {
     /// Returns `None` if the next sync job does this instead, as when another background fsync
     /// `is_running`.
     pub fn begin_background_fsync(&mut self, is_running: bool) -> Option<SyncJob> {
+        self.meta.leave_journal();
         let flushes = true;
         plant!("journal-reclaims-unwritten" => let flushes = self.failure().is_some());
         if is_running || (flushes && self.flush().is_err()) || self.has_unsynced_structure() {

@@ -223,3 +223,69 @@ fn the_journal_restores_an_acknowledged_record_whose_delayed_write_fails() {
     assert_eq!(partition.status(), crate::Status::Online);
     assert_eq!(stored_bytes(&partition), read);
 }
+
+/// Partitions with the records 0 and 1 in a journal that may take `partition.meta`.
+fn with_two_records(rt: &TestRuntime, count: u32) -> (Arc<GroupCommit>, Vec<TestPartition>) {
+    let (group_commit, partitions) = journaled(rt, count);
+    group_commit.journal().allow_encoded();
+    for partition in &partitions {
+        while partition.offsets().end < Offset(2) {
+            append(partition, partition.offsets().end.0 as i32, "a").expect("space");
+        }
+    }
+    rt.advance(10 * SYNC);
+    (group_commit, partitions)
+}
+
+fn delete_before(rt: &TestRuntime, partitions: &[TestPartition], to: u64) {
+    let limit = Duration::from_secs(1);
+    let all =
+        (partitions.iter()).map(|it| Box::pin(it.delete_records(Some(Offset(to)), limit)) as _);
+    let results = rt.block_on(highwater_runtime::task::join_all(all.collect()));
+    for result in results {
+        assert_eq!(result.expect("it is deleted"), Offset(to));
+    }
+}
+
+/// The log start offset of partition 0 after a power loss and a replay.
+fn start_after_power_loss(rt: &TestRuntime) -> Option<Offset> {
+    let copy = highwater_runtime::Disk::new(rt.sim_disk().durable_copy());
+    highwater_journal::replay_in_place(&copy, highwater_log::decode_entry).expect("no fault");
+    highwater_log::stored_start(&copy.read("orders-0/partition.meta").ok()?, TOPIC)
+}
+
+#[test]
+fn one_write_makes_the_log_starts_of_all_partitions_durable() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (_group_commit, partitions) = with_two_records(&rt, 20);
+    let before = rt.sim_disk().counts().syncs;
+    delete_before(&rt, &partitions, 1);
+    assert_eq!(rt.sim_disk().counts().syncs - before, 1);
+    assert_eq!(start_after_power_loss(&rt), Some(Offset(1)));
+    assert_eq!(highwater_log::needs_replay(rt.disk()), Ok(true));
+}
+
+#[test]
+fn replay_does_not_put_a_log_start_back_that_a_sync_job_has_advanced() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (group_commit, partitions) = with_two_records(&rt, 1);
+    delete_before(&rt, &partitions, 1);
+    rt.sim_disk().set_free(200 << 20);
+    group_commit.journal().set_limit(64 << 20);
+    delete_before(&rt, &partitions, 2);
+    assert_eq!(start_after_power_loss(&rt), Some(Offset(2)));
+}
+
+#[test]
+fn a_log_start_leaves_the_journal_when_its_run_is_old_and_at_shutdown() {
+    let rt = TestRuntime::with_sync_time(1, SYNC);
+    let (group_commit, partitions) = with_two_records(&rt, 1);
+    delete_before(&rt, &partitions, 1);
+    rt.advance(Duration::from_secs(181));
+    group_commit.maintain();
+    rt.advance(Duration::from_secs(1));
+    assert_eq!(highwater_log::needs_replay(rt.disk()), Ok(false));
+    delete_before(&rt, &partitions, 2);
+    assert_eq!(rt.block_on(partitions[0].close()).log_start, Offset(2));
+    assert_eq!(highwater_log::needs_replay(rt.disk()), Ok(false));
+}
