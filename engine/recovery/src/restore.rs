@@ -197,7 +197,7 @@ pub fn restore<'a>(
         };
         // Wrong settings must not show only after the downloads.
         tiers
-            .retry(RETRY_LIMIT, async || tiers.tokens().await)
+            .retry(RETRY_LIMIT, async || tiers.token_names().await)
             .await?;
         let salvaged = skip_damage(&source, &mut contents, options).await?;
         let plan = RestorePlan::new(contents, backup.started_ms, options, tier_store)?

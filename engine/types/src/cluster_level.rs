@@ -28,6 +28,8 @@ impl ClusterLevel {
     pub const KNOWN_READERS: Self = Self(3);
     /// The level with the requests by which a backup ends all partitions between the same commits.
     pub const COMMON_CUT: Self = Self(3);
+    /// The level from which the token in the object store is renewed by replacing its object.
+    pub const REPLACED_TOKENS: Self = Self(3);
     /// The level with the setting and the requests by which a pull link follows deletions.
     pub const MIRRORED_DELETIONS: Self = Self(3);
     /// The level at which links copy share groups, mark their backlog, notice lost tombstones and changed

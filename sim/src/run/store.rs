@@ -97,10 +97,7 @@ impl StoreWatch {
             Some(_) => !self.tiered_since_recovery.contains(key),
             None => true,
         });
-        let stored = ready(store.tokens())
-            .map_err(unreadable)?
-            .pop()
-            .unwrap_or_default();
+        let stored = ready(store.tokens()).map_err(unreadable)?.greatest;
         if truth.store_owner(stored) != StoreOwner::This {
             ends.retain(|key, end| truth.tier(*key).is_none_or(|it| it.log.end < *end));
             return Ok(true);
@@ -137,8 +134,10 @@ impl StoreWatch {
         let Some(truth) = run.plan.remote.and_then(|_| run.cluster.latest_metadata()) else {
             return Ok(());
         };
-        // A repeated write of a summary, a token or a copy is encrypted with a new nonce.
-        let may_repeat = |url: &String| url.contains("/encrypted-") && !url.contains("/backup-");
+        // A repeated write of a summary or a copy is encrypted with a new nonce. Tokens are replaced.
+        let may_repeat = |url: &String| {
+            url.contains("/owner/") || (url.contains("/encrypted-") && !url.contains("/backup-"))
+        };
         let rewritten = run.cluster.objects().take_rewritten();
         if let Some(url) = rewritten.into_iter().find(|it| !may_repeat(it)) {
             return Err(Failure::safety(

@@ -81,7 +81,10 @@ fn open_store(source: &Source) -> Result<ClusterStore, String> {
     let runtime = backup::runtime_without_disk().map_err(|error| error.message)?;
     let store = ClusterStore::open(&runtime, &config, source.state().cluster_id());
     let store = store.map_err(|error| error.to_string())?;
-    run(&store, FIRST_RETRY_LIMIT, async || store.tokens().await).map_err(|error| error.message)?;
+    run(&store, FIRST_RETRY_LIMIT, async || {
+        store.token_names().await
+    })
+    .map_err(|error| error.message)?;
     Ok(store)
 }
 

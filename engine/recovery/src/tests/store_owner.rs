@@ -193,3 +193,27 @@ fn a_copy_that_starts_first_deletes_no_object_until_it_is_told_to_take_over() {
         }));
     }
 }
+
+#[test]
+fn renewals_delete_no_object_and_still_outdate_a_copy() {
+    with_copy(async |world, original, copy| {
+        let objects = world.sim_objects();
+        let names = objects.urls("/owner/");
+        objects.take_deleted();
+        tier(world, &original, "t", "ef").await;
+        world.sleep(Duration::from_secs(600)).await;
+        let deleted = objects.take_deleted();
+        assert!(
+            !deleted.iter().any(|url| url.contains("/owner/")),
+            "{deleted:?}"
+        );
+        assert_eq!((names.len(), objects.urls("/owner/")), (1, names));
+        // This copy knows the name of the object, but not its last content.
+        copy.sim_disk()
+            .restore(original.machine().sim_disk().image());
+        world.sleep(Duration::from_secs(61)).await;
+        let copy = start_alone(&copy.kill()).await;
+        world.sleep(SETTLE).await;
+        assert!(has_conflict(&copy) && !has_conflict(&original));
+    });
+}

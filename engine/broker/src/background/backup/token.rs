@@ -3,6 +3,9 @@
 //! A renewal is committed before it is stored, so the store never has a token of this cluster that
 //! its metadata lacks. A copy of a data directory falls behind with the next renewal.
 //!
+//! A controller adds one object, and then replaces its content. Each deletion would leave a delete marker
+//! in a versioned bucket, and listings have to skip those.
+//!
 //! With two stores, a renewal needs that of the tiers. The other one gets the token if it responds.
 
 use std::sync::Arc;
@@ -11,10 +14,10 @@ use std::time::Duration;
 use highwater_metadata::state::StoreOwner;
 use highwater_metadata::{MetadataRecord, MetadataState};
 use highwater_protocol_peer::PeerRejection;
-use highwater_remote::ClusterStore;
+use highwater_remote::{ClusterStore, StoredTokens};
 use highwater_runtime::task::timeout;
 use highwater_runtime::{ObjectError, info, interval};
-use highwater_types::StoreToken;
+use highwater_types::{ClusterLevel, StoreToken};
 
 use super::salvage::salvage_tiers;
 use crate::background::remote::{
@@ -27,6 +30,8 @@ use crate::control::controller::requests::commit_rejection;
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// A takeover skips this many generations, which a running owner may be about to use.
 const SKIPPED_GENERATIONS: u64 = 1_000;
+/// An object is replaced at most this often, because S3 throttles keys with millions of versions.
+const REPLACEMENTS_MAX: u64 = 10_000;
 
 pub(super) struct TokenKeeper {
     ctx: Arc<BrokerContext>,
@@ -46,6 +51,8 @@ impl TokenKeeper {
         let ctx = &self.ctx;
         // The store, the count of changes and the time of the last renewal.
         let mut renewed: Option<(ClusterStore, u64, Duration)> = None;
+        // The token of the last renewal, unless a later one has failed.
+        let mut written = None;
         while !ctx.is_stopping() {
             let Some(store) = ctx
                 .metadata
@@ -64,8 +71,8 @@ impl TokenKeeper {
             });
             let mut pause = OWNER_CHECK_INTERVAL;
             if renewed.is_none() {
-                match self.renew(&store).await {
-                    Ok(()) => renewed = Some((store, changes, now)),
+                match self.renew(&store, written.take()).await {
+                    Ok(token) => (renewed, written) = (Some((store, changes, now)), token),
                     Err(error) => {
                         pause = interval::BLOCKED_RETRY;
                         self.report(&error);
@@ -113,7 +120,7 @@ impl TokenKeeper {
     }
 
     /// The second store with its tokens, if there is one and it responds.
-    async fn second_store(&self) -> Option<(ClusterStore, Vec<StoreToken>)> {
+    async fn second_store(&self) -> Option<(ClusterStore, StoredTokens)> {
         self.ctx.settings().remote.store.as_ref()?;
         let store = self.store.open(StoreRole::Standalone).ok()?;
         let tokens = timeout(&self.ctx.runtime, OWNER_CHECK_INTERVAL, store.tokens()).await?;
@@ -128,21 +135,27 @@ impl TokenKeeper {
         }
     }
 
-    async fn renew(&self, store: &ClusterStore) -> Result<(), RemoteError> {
+    /// Returns the new token, if this was a renewal. `written` is the result of the previous call.
+    async fn renew(
+        &self,
+        store: &ClusterStore,
+        written: Option<StoreToken>,
+    ) -> Result<Option<StoreToken>, RemoteError> {
         let runtime = &self.ctx.runtime;
         let tokens = store.tokens().await?;
-        let stored = tokens.last().copied().unwrap_or_default();
+        let stored = tokens.greatest;
         let second = self.second_store().await;
         let (holder, greatest) = second
             .as_ref()
-            .and_then(|(store, tokens)| {
-                Some((store, *tokens.last().filter(|newest| **newest > stored)?))
-            })
+            .map(|(store, tokens)| (store, tokens.greatest))
+            .filter(|(_, newest)| *newest > stored)
             .unwrap_or((store, stored));
         let state = self.ctx.metadata.state();
         match self.store.owner(&state, greatest) {
-            StoreOwner::Other => return self.store.check_owner(holder).await,
-            StoreOwner::TakingOver => return self.take_over(store, &state, greatest).await,
+            StoreOwner::Other => return self.store.check_owner(holder).await.map(|()| None),
+            StoreOwner::TakingOver => {
+                return self.take_over(store, &state, greatest).await.map(|()| None);
+            }
             StoreOwner::This => {}
         }
         let own = state.store_token();
@@ -156,11 +169,12 @@ impl TokenKeeper {
         };
         self.commit(&state, vec![renewal(token)]).await?;
         runtime.mark("remote.token-renewed");
-        replace_tokens(store, &tokens, token).await?;
+        let written = written.filter(|_| state.level() >= ClusterLevel::REPLACED_TOKENS);
+        store_token(store, &tokens, written, token).await?;
         if let Some((store, tokens)) = &second {
-            replace_tokens(store, tokens, token).await?;
+            store_token(store, tokens, written, token).await?;
         }
-        Ok(())
+        Ok(Some(token))
     }
 
     /// Stops the previous owner, and keeps what it has tiered. No broker changes the store meanwhile, so
@@ -253,15 +267,22 @@ impl TokenKeeper {
     }
 }
 
-async fn replace_tokens(
+/// Writes `new` to the object in which this controller has `written` the last token, or else to a new one.
+async fn store_token(
     store: &ClusterStore,
-    old: &[StoreToken],
+    old: &StoredTokens,
+    written: Option<StoreToken>,
     new: StoreToken,
 ) -> Result<(), ObjectError> {
-    store.write_token(new).await?;
+    let replacements = new.generation.saturating_sub(old.holder.generation);
+    if written == Some(old.greatest) && replacements <= REPLACEMENTS_MAX {
+        store.replace_token(old.holder, new).await?;
+    } else {
+        store.write_token(new).await?;
+    }
     // The previous token stays, because a concurrent listing could otherwise miss both.
-    for token in old.iter().rev().skip(1) {
-        store.delete_token(*token).await?;
+    for name in &old.others {
+        store.delete_token(*name).await?;
     }
     Ok(())
 }

@@ -40,7 +40,7 @@ impl RemoteStore {
         plant!("store-token-ignored" => return Ok(()));
         let metadata = &self.ctx.metadata;
         let began = self.ctx.runtime.mono();
-        let stored = store.tokens().await?.pop().unwrap_or_default();
+        let stored = store.tokens().await?.greatest;
         let owner = || self.owner(&metadata.state(), stored);
         let is_owner = owner() == StoreOwner::This;
         self.with_client(store, |client| client.owned_at = is_owner.then_some(began));
