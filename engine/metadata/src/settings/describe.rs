@@ -35,8 +35,18 @@ impl Layers<'_> {
     /// Describes every setting of `topic`, sorted by name.
     #[must_use]
     pub fn describe_topic(&self, topic: &Topic) -> Vec<SettingDescription> {
+        self.describe_topic_keys(topic, |_| true)
+    }
+
+    /// Like [`Layers::describe_topic`], for the settings whose names are wanted.
+    #[must_use]
+    pub fn describe_topic_keys(
+        &self,
+        topic: &Topic,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Vec<SettingDescription> {
         let overrides = self.overrides_of(topic);
-        sorted(topic_keys())
+        sorted(topic_keys().filter(|key| is_wanted(key.name)))
             .map(|key| {
                 let mut effective = self.topic_value(key.name, &overrides);
                 let mut synonyms = Vec::new();

@@ -154,11 +154,13 @@ fn describe_resource(
 ) -> Result<Vec<SettingDescription>, ApiError> {
     let (metadata, state) = (broker.metadata(), broker.metadata().state());
     let layers = state.layers(metadata.broker(), metadata.statics());
+    let keys = resource.configuration_keys.as_deref().unwrap_or_default();
+    let is_wanted = |name: &str| keys.is_empty() || keys.iter().any(|key| key.as_str() == name);
     let mut settings = match Resource::of(resource.resource_type, &resource.resource_name)? {
         Resource::Topic(name) => {
             let topic = state.topic(&name);
             let topic = topic.ok_or_else(|| (UnknownTopic.wire(), UnknownTopic.to_string()))?;
-            layers.describe_topic(topic)
+            layers.describe_topic_keys(topic, is_wanted)
         }
         Resource::Group(id) => layers.describe_group(state.group_configs(&id)),
         Resource::Broker(None) => layers.describe_cluster(),
@@ -172,13 +174,7 @@ fn describe_resource(
             ));
         }
     };
-    if let Some(keys) = resource
-        .configuration_keys
-        .as_ref()
-        .filter(|keys| !keys.is_empty())
-    {
-        settings.retain(|one| keys.iter().any(|key| key.as_str() == one.name));
-    }
+    settings.retain(|one| is_wanted(one.name));
     Ok(settings)
 }
 
