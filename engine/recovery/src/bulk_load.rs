@@ -14,7 +14,7 @@ use highwater_log::{
 use highwater_metadata::{MetadataRecord, MetadataState, TopicSettings, bootstrap_raft_log};
 use highwater_partition::{batch_codec, segment_compression};
 use highwater_record::StagedBatch;
-use highwater_runtime::{DiskError, Kv, KvError, Runtime};
+use highwater_runtime::{DiskError, FileBackend, Kv, KvError, Runtime};
 use highwater_types::{
     BrokerId, CompactionState, EpochEnd, Knob, LeaderEpoch, LevelRange, Offset, ProducerId,
     SegmentNo, TopicId, TopicPartition,
@@ -217,6 +217,9 @@ impl BulkLoader {
             }
         }
         let log = &mut bulk.log;
+        if packed_roll_bytes.is_some() {
+            log.skip_writeback();
+        }
         let appended = log.append_replicated(
             batches,
             log.local().active_segment(),
@@ -379,13 +382,31 @@ impl BulkLoader {
         Ok(self.data_dir.close(self.checkpoints).await?)
     }
 
-    /// Packs the sealed segments, so that the directory never holds more than one of them plain.
+    /// Packs the sealed segments after a roll, so that the directory never holds more than one of them
+    /// plain. Their plain files are fsynced only if one stays.
     async fn pack(&self, bulk: &mut BulkLog) -> Result<(), BulkLoadError> {
+        let mut unsynced = Vec::new();
+        if let Some(mut job) = bulk.log.begin_sync() {
+            unsynced = job.take_sealed_files();
+            bulk.log.finish_sync(job.run().await?);
+        }
         self.sync(bulk).await?;
         while let Some(packer) = bulk.log.begin_packing(bulk.log.end(), i64::MAX)? {
             self.run_packer(bulk, packer).await?;
         }
         bulk.originals.drop_before(bulk.log.end());
+        let older_count = bulk
+            .log
+            .segments()
+            .count()
+            .saturating_sub(unsynced.len() + 1);
+        let stays_plain = (bulk.log.segments().skip(older_count))
+            .any(|segment| segment.sealed && segment.packed_bytes.is_none());
+        if stays_plain {
+            for file in unsynced {
+                file.sync().await?;
+            }
+        }
         Ok(())
     }
 

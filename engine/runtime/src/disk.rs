@@ -234,6 +234,10 @@ pub trait FileBackend: Send + Sync + 'static {
     /// fsync proves nothing: the caller must stop using the file and recover it from disk.
     fn sync(&self) -> DiskFuture;
 
+    /// Hints that the file will probably be removed before it is fsynced, so that its bytes need not
+    /// reach the device early.
+    fn skip_writeback(&self) {}
+
     /// Declares that nothing more will be appended.
     ///
     /// # Errors

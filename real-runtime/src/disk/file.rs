@@ -211,6 +211,10 @@ impl FileBackend for RealFile {
         Ok(start)
     }
 
+    fn skip_writeback(&self) {
+        self.inner.writeback.skip_until_sync();
+    }
+
     fn write_at(&self, position: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let inner = &*self.inner;
         inner.check_writable("write")?;

@@ -64,6 +64,11 @@ impl Progress {
         self.clean_end.store(len, Relaxed);
     }
 
+    /// Leaves all appends to the next fsync.
+    pub(super) fn skip_until_sync(&self) {
+        self.clean_end.store(u64::MAX / 2, Relaxed);
+    }
+
     fn has_grown(&self, len: u64) -> bool {
         len >= self.synced_len.load(Relaxed) + SLOW_GROWTH_BYTES
     }

@@ -28,6 +28,13 @@ impl Log {
         file.writable("append").ok()?.unwritten()
     }
 
+    /// Hints that the active segment will be packed before it is fsynced.
+    pub fn skip_writeback(&mut self) {
+        if let Some(plain) = self.local.buffered_file() {
+            plain.file.skip_writeback();
+        }
+    }
+
     /// Writes those bytes.
     ///
     /// # Errors

@@ -86,6 +86,13 @@ impl SyncJob {
         self.point.offset
     }
 
+    /// Takes the sealed segments out of a job that follows a roll. The log then counts them as durable:
+    /// the caller fsyncs or replaces each before anything relies on that.
+    pub fn take_sealed_files(&mut self) -> Vec<SegmentFile> {
+        let sealed_count = self.files.len().saturating_sub(1);
+        self.files.drain(..sealed_count).collect()
+    }
+
     /// Runs the job. The future must run to completion: do not cancel it or wrap it in a timeout.
     ///
     /// # Errors
