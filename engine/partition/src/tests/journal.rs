@@ -241,7 +241,8 @@ fn delete_before(rt: &TestRuntime, partitions: &[TestPartition], to: u64) {
     let limit = Duration::from_secs(1);
     let all =
         (partitions.iter()).map(|it| Box::pin(it.delete_records(Some(Offset(to)), limit)) as _);
-    let results = rt.block_on(highwater_runtime::task::join_all(all.collect()));
+    let results: Vec<Result<Offset, crate::OffsetError>> =
+        rt.block_on(highwater_runtime::task::join_all(all.collect()));
     for result in results {
         assert_eq!(result.expect("it is deleted"), Offset(to));
     }
