@@ -1,6 +1,7 @@
 //! Links between two clusters, in virtual time. The simulator covers faults.
 
 mod backlog;
+mod loops;
 mod mirror;
 mod pull;
 mod push;

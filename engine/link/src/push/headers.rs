@@ -3,20 +3,19 @@
 //! ```text
 //! highwater.origin   CLUSTER_ID/TOPIC/PARTITION/TOPIC_ID            where it was first written
 //! highwater.offset   its offset there, in decimal
-//! highwater.path     DESTINATION_TOPIC:CLUSTER_ID[,CLUSTER_ID...]   the clusters that it has left
+//! highwater.path     see [`ClusterPath`]                            the clusters that it has left
 //! ```
-//! A record's headers decide only about that record, so forging them affects no other one.
 
 use std::fmt::Write;
 
 use bytes::{BufMut, BytesMut};
 use highwater_protocol_kafka::batch::varint;
-use highwater_record::{FrameView, Headers, HeadersBuilder, MqttFields};
+use highwater_record::{ClusterPath, Flags, FrameView, Headers, HeadersBuilder, MqttFields};
 use highwater_types::TopicId;
 
 const ORIGIN: &[u8] = b"highwater.origin";
 const OFFSET: &[u8] = b"highwater.offset";
-const PATH: &[u8] = b"highwater.path";
+const PATH: &[u8] = ClusterPath::HEADER.as_bytes();
 /// Replaces `mqtt.` in the headers that name a publisher, if the other cluster rejects those.
 const RENAMED_PREFIX: &[u8] = b"mqtt.origin-";
 
@@ -28,6 +27,8 @@ pub(super) struct Route {
     /// Tells the topic from an earlier one with its name, which had the same offsets.
     pub(super) topic_id: TopicId,
     pub(super) partition: u32,
+    /// Whether its records are MQTT messages, which bridges may forward too.
+    pub(super) stores_mqtt: bool,
     /// Empty while it is unknown.
     pub(super) remote_cluster_id: String,
     pub(super) remote_topic: String,
@@ -37,8 +38,6 @@ pub(super) struct Route {
 pub(super) struct HeaderWriter<'a> {
     route: &'a Route,
     origin: String,
-    /// The path of a record that is new here.
-    path: String,
     with_mqtt: HeadersBuilder,
     kept: BytesMut,
     value: Vec<u8>,
@@ -54,7 +53,6 @@ impl<'a> HeaderWriter<'a> {
                 "{}/{}/{}/{}",
                 route.cluster_id, route.topic, route.partition, route.topic_id
             ),
-            path: format!("{}:{}", route.remote_topic, route.cluster_id),
             with_mqtt: HeadersBuilder::default(),
             kept: BytesMut::new(),
             value: Vec::new(),
@@ -66,21 +64,17 @@ impl<'a> HeaderWriter<'a> {
     /// The header block with which `frame` is sent, or `None` if it must not be sent.
     pub(super) fn write(&mut self, frame: &FrameView<'_>) -> Option<&[u8]> {
         let route = self.route;
-        // A link is no MQTT client, so a publish is new whatever its user properties say.
-        let (block, left) = match frame.mqtt() {
-            Some(fields) => (fields.to_headers(frame.headers, &mut self.with_mqtt), None),
-            None => (frame.headers, clusters_left(frame.headers, &route.topic)),
-        };
-        let is_endpoint = |id: &[u8]| {
-            id == route.cluster_id.as_bytes()
-                || !id.is_empty() && id == route.remote_cluster_id.as_bytes()
-        };
-        if left.is_some_and(|ids| ids.split(|byte| *byte == b',').any(is_endpoint)) {
+        let path = path_of(frame, &route.topic);
+        if path.is_some_and(|it| it.closes_loop([&route.cluster_id, &route.remote_cluster_id])) {
             return None;
         }
-
+        // An MQTT client could name any origin in its user properties, so a publish has its origin here.
+        let (block, is_new) = match frame.mqtt() {
+            Some(fields) => (fields.to_headers(frame.headers, &mut self.with_mqtt), true),
+            None => (frame.headers, path.is_none()),
+        };
         let is_replaced =
-            |name: &[u8]| name == PATH || left.is_none() && (name == ORIGIN || name == OFFSET);
+            |name: &[u8]| name == PATH || is_new && (name == ORIGIN || name == OFFSET);
         if Headers::new(frame.headers).any(|(name, _)| is_replaced(name)) {
             let kept = Headers::new(block).filter(|(name, _)| !is_replaced(name));
             put_block(kept, false, &mut self.kept);
@@ -89,20 +83,22 @@ impl<'a> HeaderWriter<'a> {
             self.result.start(block);
         }
 
-        if let Some(ids) = left {
-            let (topic, own) = (route.remote_topic.as_bytes(), route.cluster_id.as_bytes());
-            self.value.clear();
-            for part in [topic, b":", ids, b",", own] {
-                self.value.extend_from_slice(part);
-            }
-            self.result.push(&[PATH], &self.value);
-        } else {
+        if is_new {
             self.digits.clear();
             write!(self.digits, "{}", frame.offset.0).expect("a string accepts any write");
             self.result.push(&[ORIGIN], self.origin.as_bytes());
             self.result.push(&[OFFSET], self.digits.as_bytes());
-            self.result.push(&[PATH], self.path.as_bytes());
         }
+        let path = path.unwrap_or_default();
+        let checksum = (path.checksum()).or_else(|| route.stores_mqtt.then(|| checksum_of(frame)));
+        self.value.clear();
+        path.put_extended(
+            &route.cluster_id,
+            &route.remote_topic,
+            checksum,
+            &mut self.value,
+        );
+        self.result.push(&[PATH], &self.value);
         Some(self.result.finish())
     }
 }
@@ -117,17 +113,29 @@ pub(super) fn rename_publisher<'a>(block: &'a [u8], buffer: &'a mut BytesMut) ->
     buffer
 }
 
-/// The cluster ids in the path of a record that a link has pushed to `topic`. Applications such as
-/// Kafka Streams copy headers into other topics, and such a record is new.
-fn clusters_left<'a>(block: &'a [u8], topic: &str) -> Option<&'a [u8]> {
+/// The path of a record of `topic`, unless an application has copied it from another record.
+fn path_of<'a>(frame: &FrameView<'a>, topic: &str) -> Option<ClusterPath<'a>> {
     let last = |wanted: &[u8]| {
-        Headers::new(block)
+        Headers::new(frame.headers)
             .filter(|(name, _)| *name == wanted)
             .last()
     };
-    let path = last(PATH)?.1?;
-    last(ORIGIN).and(last(OFFSET))?;
-    path.strip_prefix(topic.as_bytes())?.strip_prefix(b":")
+    let path = ClusterPath::parse(last(PATH)?.1?)?;
+    let has_checksum = path.checksum().map(|it| it == checksum_of(frame));
+    let is_own = if frame.flags.has(Flags::ORIGIN_MQTT) {
+        has_checksum == Some(true)
+    } else {
+        let was_pushed = path.topic == topic.as_bytes() && last(ORIGIN).and(last(OFFSET)).is_some();
+        was_pushed && has_checksum != Some(false)
+    };
+    is_own.then_some(path)
+}
+
+fn checksum_of(frame: &FrameView<'_>) -> u32 {
+    ClusterPath::checksum_of(
+        frame.key.unwrap_or_default(),
+        frame.value.unwrap_or_default(),
+    )
 }
 
 /// Replaces `out` by the block of `headers`.
@@ -161,7 +169,6 @@ fn is_publisher_field(field: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use highwater_record::Flags;
     use highwater_types::Offset;
 
     use super::*;
@@ -173,6 +180,7 @@ mod tests {
             topic: "t".to_owned(),
             topic_id: TopicId([1; 16]),
             partition: 2,
+            stores_mqtt: false,
             remote_cluster_id: "C".to_owned(),
             remote_topic: "b.t".to_owned(),
         };
@@ -233,6 +241,12 @@ mod tests {
     #[test]
     fn headers_that_were_copied_from_another_topic_are_replaced() {
         assert_eq!(pushed("t2:C"), Some(format!("null {NEW}")));
+    }
+
+    #[test]
+    fn headers_that_were_copied_from_another_message_of_the_topic_are_replaced() {
+        assert_eq!(pushed("t:C,#00000000"), None);
+        assert_eq!(pushed("t:C,#00000001"), Some(format!("null {NEW}")));
     }
 
     #[test]

@@ -337,14 +337,10 @@ impl Pusher {
             self.tiered_read_count += usize::from(is_tiered);
             self.read_count += usize::from(!is_tiered);
             let topic = &self.leaders.names[&key.topic];
+            let state = self.context.broker.metadata().state();
             let route = Route {
-                cluster_id: self
-                    .context
-                    .broker
-                    .metadata()
-                    .state()
-                    .cluster_id()
-                    .to_string(),
+                cluster_id: state.cluster_id().to_string(),
+                stores_mqtt: state.mapping().is_target(key.topic, topic),
                 topic: topic.clone(),
                 topic_id: key.topic,
                 partition: key.partition,

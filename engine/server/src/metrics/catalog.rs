@@ -149,7 +149,7 @@ metrics! {
     MqttPublishes: Counter "mqtt_publishes_total" [direction qos]
         "PUBLISH packets that were `received` or `sent`, including retransmissions.";
     MqttDropped: Counter "mqtt_dropped_messages_total" [reason]
-        "Messages that subscribers did not get: `denied` without an error to the publisher, `expired`, `oversized` for the client, `deleted` by retention, or Kafka records that are `unmappable`.";
+        "Messages that subscribers did not get: `denied` without an error to the publisher, `expired`, `looped` at a bridge, `oversized` for the client, `deleted` by retention, or Kafka records that are `unmappable`.";
     MqttDroppedHeaders: Counter "mqtt_dropped_headers_total" []
         "Kafka headers that could not be delivered as user properties.";
     MqttReplays: Counter "mqtt_replays_total" []

@@ -98,6 +98,7 @@ pub(super) fn add_mqtt(
     for (reason, counter) in [
         ("denied", &stats.denied_messages),
         ("expired", &stats.expired_messages),
+        ("looped", &stats.looped_messages),
         ("oversized", &stats.oversized_messages),
         ("deleted", &stats.deleted_offsets),
         ("unmappable", &stats.unmappable_records),

@@ -47,7 +47,7 @@ impl Node {
     }
 
     /// Adds or replaces the link `up`, which pushes all topics with `codec`.
-    async fn push_to(&self, node: u8, codec: u8) {
+    pub(super) async fn push_to(&self, node: u8, codec: u8) {
         let prefix = String::new();
         let definition = LinkDefinition {
             name: "up".to_owned(),

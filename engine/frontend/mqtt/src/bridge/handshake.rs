@@ -18,6 +18,7 @@ use crate::context::bridges::remote_client_id;
 use crate::context::dialer::Dialed;
 use crate::frontend::Hub;
 use crate::mapping::encode_properties;
+use crate::session::loop_guard::{CLUSTER_ID_PROPERTY, LoopGuard};
 use crate::session::{ClientOptions, Refusal, Rejection, Remote};
 
 /// How long connecting may take, and then the CONNACK.
@@ -155,10 +156,12 @@ async fn log_in(
     let notification = Notification::new(hub, bridge);
     let client_id = remote_client_id(&ctx.broker, bridge);
     let clean_start = !bridge.has_remote_session();
+    let cluster_id = Arc::clone(ctx.broker.metadata().state().cluster_id());
     // With a maximum packet size, the remote broker would drop larger messages silently.
     let properties = encode_properties([
         Property::SessionExpiryInterval(if clean_start { 0 } else { u32::MAX }),
         Property::ReceiveMaximum(ctx.settings.receive_maximum),
+        Property::UserProperty(CLUSTER_ID_PROPERTY, &cluster_id),
     ]);
     let connect = Connect {
         clean_start,
@@ -182,7 +185,8 @@ async fn log_in(
         .await
         .flatten()
         .ok_or(BridgeFailure::NoConnAck)?;
-    let (remote, options, is_present) = read_connack(bridge, &input.buffered()[..len], version)?;
+    let (remote, options, is_present) =
+        read_connack(bridge, &cluster_id, &input.buffered()[..len], version)?;
     input.consume(len);
     Ok(Link {
         input,
@@ -197,6 +201,7 @@ async fn log_in(
 /// Also returns the flag Session Present.
 fn read_connack(
     bridge: &BridgeDefinition,
+    cluster_id: &str,
     packet: &[u8],
     version: Version,
 ) -> Result<(Remote, ClientOptions, bool), BridgeFailure> {
@@ -239,6 +244,8 @@ fn read_connack(
         dropped_above_bytes: bridge.packet_bytes_max,
         has_session: bridge.has_remote_session(),
         has_will: bridge.notifications.remote,
+        loop_guard: (version == Version::V5)
+            .then(|| LoopGuard::new(cluster_id, &bridge.name, connack.properties)),
         ..Remote::default()
     };
     Ok((remote, options, connack.session_present))

@@ -27,6 +27,7 @@ use crate::mapping::routes::MIRRORED;
 use crate::mapping::{check_properties, encode_properties};
 use crate::publish::quota_len;
 use crate::retained::admission::NO_ROOM;
+use crate::session::loop_guard::{CLUSTER_ID_PROPERTY, cluster_id_in};
 use crate::session::{ClientOptions, TOPIC_ALIAS_MAXIMUM};
 use crate::store::SESSION_RECORD_BYTES;
 
@@ -383,7 +384,10 @@ async fn admit(
     if let Some(will) = connect.will.filter(|it| it.retain) {
         admit_retained_will(hub, (&identity, &client_id, peer), will).await?;
     }
+    let cluster_id = cluster_id_in(connect.properties)
+        .map(|_| Arc::clone(hub.ctx.broker.metadata().state().cluster_id()));
     let properties = [
+        (cluster_id.as_deref()).map(|id| Property::UserProperty(CLUSTER_ID_PROPERTY, id)),
         (options.mechanism).map(|it| Property::AuthenticationMethod(it.name())),
         (exchange.as_ref()).map(|(_, last)| Property::AuthenticationData(last)),
         is_assigned.then_some(Property::AssignedClientIdentifier(&client_id)),

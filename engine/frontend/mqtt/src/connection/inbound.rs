@@ -363,6 +363,10 @@ impl Inbound {
                 Action::Compare => return Ok(Step::Compare(Box::new(OwnedPublish::new(publish)))),
             }
         }
+        let mut properties = None;
+        let Some(publish) = &session.with_path(publish, &mut properties) else {
+            return Ok(Step::Done);
+        };
         if publish.qos == QoS::ExactlyOnce {
             // Before the publish is taken, because a connection that is closed keeps what it has.
             self.unreleased

@@ -250,6 +250,7 @@ impl Connection {
                 runtime.mark("mqtt.message-expired");
                 stats::add(&ctx.stats.expired_messages, 1);
             }
+            Effect::Looped => stats::add(&ctx.stats.looped_messages, 1),
             Effect::Denied => stats::add(&ctx.stats.denied_messages, 1),
             Effect::Oversized => {
                 stats::add(&ctx.stats.oversized_messages, 1);

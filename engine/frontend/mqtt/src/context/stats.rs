@@ -22,6 +22,8 @@ pub struct MqttStats {
     pub dropped_headers: AtomicU64,
     /// Messages that expired before they were sent, counted per subscriber.
     pub expired_messages: AtomicU64,
+    /// Messages that a bridge did not forward, because they had already been on its other side.
+    pub looped_messages: AtomicU64,
     /// Messages above the subscriber's maximum packet size, counted per subscriber.
     pub oversized_messages: AtomicU64,
     /// Denied publishes and wills that were dropped without an error to their client.

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use highwater_metadata::settings::MqttSettings;
 use highwater_protocol_mqtt::{Properties, Property, Publish, QoS, ReasonCode, topic};
-use highwater_record::{Flags, FrameView, Headers, HeadersBuilder, MqttFields, crc};
+use highwater_record::{ClusterPath, Flags, FrameView, Headers, HeadersBuilder, MqttFields};
 
 /// A user property `mqtt.X` is stored as `mqtt.escaped.X`, so that it cannot forge a field.
 const ESCAPED_PREFIX: &[u8] = b"mqtt.escaped.";
@@ -154,7 +154,7 @@ pub(crate) fn has_expired(broker: &highwater_broker::Broker, message: &Message<'
 
 /// The CRC-32C of a message's topic name and payload, by which a stored session recognizes it.
 pub(crate) fn checksum(topic: &str, payload: &[u8]) -> u32 {
-    crc::append(crc::crc32c(topic.as_bytes()), payload)
+    ClusterPath::checksum_of(topic.as_bytes(), payload)
 }
 
 /// A record as an MQTT message.

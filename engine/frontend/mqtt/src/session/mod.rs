@@ -16,6 +16,7 @@ pub(crate) mod idle_producers;
 mod in_flight;
 pub(crate) mod ledger;
 mod liveness;
+pub(crate) mod loop_guard;
 mod options;
 mod receive;
 mod reference;
@@ -106,6 +107,8 @@ pub(crate) enum Effect {
     Denied,
     /// A message expired before it was sent.
     Expired,
+    /// A bridge has not forwarded a message, because that would close a loop.
+    Looped,
     /// A message exceeds the peer's maximum packet size.
     Oversized,
     /// A message of a bridge was rejected by either side, and is dropped.

@@ -133,8 +133,12 @@ impl Session {
         let aliased = self
             .aliases
             .resolve(&publish, self.limits.topic_bytes_max)?;
-        if let Some(remote) = &self.remote {
-            let Some(local) = remote.to_local(aliased.unwrap_or(publish.topic), name) else {
+        if let Some(remote) = &mut self.remote {
+            let remote_name = aliased.unwrap_or(publish.topic);
+            if let Some(guard) = &mut remote.loop_guard {
+                guard.on_received(remote_name);
+            }
+            let Some(local) = remote.to_local(remote_name, name) else {
                 self.respond_to(&publish, ReasonCode::SUCCESS);
                 return Ok(Received::Done);
             };

@@ -7,10 +7,11 @@ use highwater_metadata::bridges::BridgeTopic;
 use highwater_protocol_mqtt::{Packet, Properties, Publish, QoS, ReasonCode, topic};
 use highwater_types::{Offset, TopicIdPartition};
 
-use super::Session;
 use super::held::Held;
+use super::loop_guard::LoopGuard;
 use super::responses::Response;
 use super::resync::{Action, Comparison, Resync};
+use super::{Effect, Session};
 use crate::mapping::as_topic_name;
 
 /// The topic names of the two brokers differ by their prefixes.
@@ -36,6 +37,8 @@ pub(crate) struct Remote {
     /// Whether the remote broker keeps unacknowledged messages for the next connection.
     pub(crate) has_session: bool,
     pub(crate) held: Held,
+    /// `None` before MQTT 5.
+    pub(crate) loop_guard: Option<LoopGuard>,
 }
 
 impl Session {
@@ -97,6 +100,31 @@ impl Session {
             self.respond_to(publish, ReasonCode::SUCCESS);
         }
         action
+    }
+
+    /// The last received `publish` as it is stored, with its properties in `buffer` if they change. Returns
+    /// `None`, and acknowledges it, if it has gone round in a loop.
+    #[inline]
+    pub(crate) fn with_path<'a>(
+        &mut self,
+        publish: &Publish<'a>,
+        buffer: &'a mut Option<BytesMut>,
+    ) -> Option<Publish<'a>> {
+        let Some(guard) = self.remote.as_ref().and_then(|it| it.loop_guard.as_ref()) else {
+            return Some(*publish);
+        };
+        let Some(properties) = guard.received_properties(publish) else {
+            if publish.retain {
+                self.remote().resync.forget_received(publish.topic);
+            }
+            self.effects.push(Effect::Looped);
+            self.respond_to(publish, ReasonCode::SUCCESS);
+            return None;
+        };
+        Some(Publish {
+            properties: Properties::from_encoded(buffer.insert(properties)),
+            ..*publish
+        })
     }
 
     pub(crate) fn is_all_committed(&self) -> bool {

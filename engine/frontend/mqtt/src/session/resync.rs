@@ -119,12 +119,18 @@ impl Resync {
             Comparison::Newer | Comparison::Crossed => Action::Store,
             Comparison::Equal | Comparison::Replaced | Comparison::Cleared => Action::Skip,
         });
-        let is_outdated = !matches!(result, Comparison::Newer | Comparison::Equal)
-            && self.remote_values.get(name) == Some(&RemoteValue::Received);
-        if is_outdated {
+        let is_outdated =
+            !matches!(result, Comparison::Newer | Comparison::Equal) && self.forget_received(name);
+        is_outdated && result == Comparison::Cleared
+    }
+
+    /// Lets the local copy of `name` replace the value that was received. Returns whether there was one.
+    pub(super) fn forget_received(&mut self, name: &str) -> bool {
+        let is_received = self.remote_values.get(name) == Some(&RemoteValue::Received);
+        if is_received {
             self.remote_values.remove(name);
         }
-        is_outdated && result == Comparison::Cleared
+        is_received
     }
 
     /// Handles a retained message that was read from `partition`. Returns whether to send it.

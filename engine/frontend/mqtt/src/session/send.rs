@@ -5,6 +5,7 @@ use bytes::BytesMut;
 use highwater_protocol_mqtt::{
     Ack, Packet, Properties, Property, Publish, QoS, Reason, ReasonCode, Version,
 };
+use highwater_record::ClusterPath;
 use highwater_types::plant;
 
 use super::{ClientOptions, Effect, End, Reference, Remote, Session};
@@ -105,6 +106,19 @@ impl Session {
             packet_id,
             ..message.publish
         };
+        let mut path = ClusterPath::default();
+        // A retained copy may return to its source, which has lost it. It begins a new path.
+        if let Some(remote) = &self.remote
+            && let Some(guard) = &remote.loop_guard
+            && remote.resync.copies != Some(message.reference.partition)
+        {
+            let Some(open) = guard.path_to_send(&publish) else {
+                self.effects.push(Effect::Looped);
+                self.remote().held.settle(packet_id);
+                return None;
+            };
+            path = open;
+        }
         if retain && let Some(remote) = &mut self.remote {
             let is_needed = remote.resync.send(&publish, message.reference.partition);
             is_needed.then_some(())?;
@@ -118,7 +132,12 @@ impl Session {
             self.remote().held.settle(packet_id);
             return None;
         }
+        let properties;
         let mut publish = self.for_peer(publish, name)?;
+        if let Some(guard) = self.remote.as_ref().and_then(|it| it.loop_guard.as_ref()) {
+            properties = guard.sent_properties(&publish, path);
+            publish.properties = Properties::from_encoded(&properties);
+        }
         if let Some((expiry_ms, now_ms)) = message.expiry_ms {
             // A delivery that has started is completed (MQTT 5, 3.3.2.3.3).
             let is_sent_anyway = publish.dup && !is_held;

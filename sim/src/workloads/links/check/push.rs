@@ -235,10 +235,19 @@ impl Pushed<'_> {
                 format!("{name} got that record from the destination"),
             );
         }
+        let mut path = self.path.clone();
+        if &*self.log.topic == MQTT_TOPIC_NAME {
+            let [key, value] =
+                [&record.key, &record.value].map(|it| it.clone().unwrap_or_default());
+            path += &format!(
+                ",#{:08x}",
+                highwater_record::crc::crc32c(&[key, value].concat())
+            );
+        }
         let added = [
             (ORIGIN, self.origin.clone()),
             (OFFSET, offset.to_string()),
-            (PATH, self.path.clone()),
+            (PATH, path),
         ];
         expected
             .headers

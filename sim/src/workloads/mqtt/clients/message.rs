@@ -106,6 +106,7 @@ impl MessageProperties {
             match property {
                 // `check::replay` checks these.
                 Property::UserProperty(name, _) if name.starts_with("$replay.") => {}
+                Property::UserProperty(highwater_record::ClusterPath::HEADER, _) => {}
                 Property::UserProperty(name, value) => all.user.push((name.into(), value.into())),
                 Property::ContentType(text) => all.content_type = Some(text.into()),
                 Property::ResponseTopic(topic) => all.response_topic = Some(topic.into()),
