@@ -155,7 +155,7 @@ fn flatten(
 }
 
 /// Converts a value to a string; array items are joined with commas.
-fn as_text(value: &DeValue<'_>) -> Result<String, &'static str> {
+pub(crate) fn as_text(value: &DeValue<'_>) -> Result<String, &'static str> {
     match value {
         DeValue::String(text) => Ok(text.to_string()),
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())

@@ -111,6 +111,8 @@ const COMMANDS: &[&[&str]] = &[
     &["generate", "dashboard"],
     &["generate", "alerts"],
     &["generate", "scrape"],
+    &["dump"],
+    &["apply"],
     &["completions"],
     &["man"],
 ];

@@ -1,6 +1,7 @@
 //! The tests that run the `highwater` binary. They are one test binary, which compiles faster.
 
 mod admin;
+mod apply;
 mod backup;
 mod backup_recipe;
 mod capacity;

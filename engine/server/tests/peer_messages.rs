@@ -89,6 +89,18 @@ fn the_messages_of_level_3_have_their_golden_bytes() {
         links::lost_offsets().concat(),
         links::whole_copies().concat(),
         remote::common_cut().concat(),
+        exchange(
+            highwater_protocol_admin::CompareSecrets {
+                passwords: vec![highwater_protocol_admin::SaltedPassword {
+                    user: "u".to_owned(),
+                    mechanism: 1,
+                    salted: "s".into(),
+                }],
+                settings: vec![("k".to_owned(), "v".into())],
+                links: Vec::new(),
+            },
+            [vec![true, false]],
+        ),
     ]
     .concat();
     sample::check(&samples, "peer-level-3", ClusterLevel::UPTIME);

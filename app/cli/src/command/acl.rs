@@ -312,7 +312,7 @@ fn cells(acl: &Acl) -> [String; 5] {
 }
 
 /// The arguments of the `highwater acl` command that creates `acl`.
-fn to_text(acl: &Acl) -> String {
+pub(super) fn to_text(acl: &Acl) -> String {
     let [rule @ .., host] = cells(acl).map(|cell| shell_word(&cell));
     match acl.host.as_str() {
         WILDCARD => rule.join(" "),

@@ -25,6 +25,8 @@ pub mod exit {
     pub const TIMED_OUT: u8 = 5;
     /// Data on disk is corrupt.
     pub const CORRUPT: u8 = 6;
+    /// `apply --dry-run` has found differences.
+    pub const DRIFT: u8 = 7;
 }
 
 /// A command that failed.

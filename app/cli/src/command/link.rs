@@ -1,19 +1,21 @@
 //! `highwater link`: copies topics to or from another Kafka cluster.
 
-mod add;
+pub(super) mod add;
 mod comparison;
 mod promote;
 mod resume;
 mod skip;
 mod status;
 
+use std::ffi::OsString;
 use std::io::Write;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use highwater_client::admin::loss;
 use highwater_client::kafka::Client;
 use highwater_metadata::links::LinkError;
 use highwater_protocol_admin::links::LinkStatus;
+use highwater_types::LinkDefinition;
 
 use super::confirm::LossArgs;
 use super::failure::Failure;
@@ -91,6 +93,29 @@ pub(super) fn run(command: &LinkCommand) -> Result<(), Failure> {
                 writeln!(terminal::stdout(), "removed link {:?}", args.name)?;
             }
             Ok(())
+        }
+    }
+}
+
+/// The link that `link add` makes of `arguments`.
+pub(super) fn definition_of(arguments: &[OsString]) -> Result<LinkDefinition, Failure> {
+    #[derive(Parser)]
+    struct Arguments {
+        #[command(subcommand)]
+        command: LinkCommand,
+    }
+    let words = ["link", "add"]
+        .map(OsString::from)
+        .into_iter()
+        .chain(arguments.iter().cloned());
+    match Arguments::try_parse_from(words).map(|it| it.command) {
+        Ok(LinkCommand::Add(args)) => args.definition(),
+        Ok(_) => unreachable!("the subcommand is add"),
+        Err(error) => {
+            let text = error.to_string();
+            let cause = text.trim_start_matches("error: ").split("\n\n").next();
+            let words = Vec::from_iter(cause.unwrap_or_default().split_whitespace());
+            Err(Failure::usage(words.join(" ")))
         }
     }
 }

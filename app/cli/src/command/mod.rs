@@ -15,6 +15,7 @@ mod completions;
 pub mod config;
 mod confirm;
 pub mod consume;
+mod declared;
 pub mod demo;
 pub mod doctor;
 pub mod each;
@@ -83,7 +84,7 @@ Examples:
   highwater pub sensors/a 21.5                     publish one MQTT message
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 cannot connect, 4 not authorised, 5 timed out,
-6 corrupt data.";
+6 corrupt data, 7 differences in `apply --dry-run`.";
 
 /// A message broker in which Kafka and MQTT clients read and write the same log.
 #[derive(Parser)]
@@ -170,6 +171,12 @@ enum Command {
     /// Show, check and change broker settings.
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Print the topics, users, ACLs, quotas, settings, rules, bridges and links as a file.
+    #[command(after_help = declared::DUMP_EXAMPLES)]
+    Dump(declared::DumpArgs),
+    /// Change the cluster so that it matches such a file.
+    #[command(after_help = declared::APPLY_EXAMPLES)]
+    Apply(declared::ApplyArgs),
     /// Print the completion script for bash, zsh or fish.
     Completions(completions::CompletionsArgs),
     /// Write the manual pages to a directory.
@@ -273,6 +280,8 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Log(command) => log::run(command),
         Command::Import(args) => import::run(&args),
         Command::Config(command) => config::run(command),
+        Command::Dump(args) => declared::dump(&args),
+        Command::Apply(args) => declared::apply(&args),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),
         Command::Generate(command) => generate::run(&command),

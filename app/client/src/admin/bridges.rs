@@ -11,7 +11,8 @@ use super::loss::{self, Change};
 use super::{AdminError, shared_setting};
 use crate::kafka::{Client, ClientError, ConfigResource};
 
-pub(super) const SETTING: &str = "mqtt.bridges";
+/// The setting that has all definitions.
+pub const SETTING: &str = "mqtt.bridges";
 
 /// The definitions of all bridges: the cluster-wide ones, or else those of the settings files.
 ///

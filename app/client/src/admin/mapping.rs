@@ -68,6 +68,42 @@ pub fn delete(client: &mut Client, filters: &[String]) -> Result<Applied, AdminE
     Ok(applied)
 }
 
+/// The rules that are configured, which apply now or soon.
+///
+/// # Errors
+/// See [`AdminError`].
+pub fn configured(client: &mut Client) -> Result<Rules, AdminError> {
+    let status = client.across_failover(|it| it.mapping(None))?;
+    Ok(status.configured.unwrap_or(status.active).parse()?)
+}
+
+/// The `wanted` rules in their order, together with the `present` ones that have other filters.
+#[must_use]
+pub fn merged(present: &[Rule], wanted: &[Rule]) -> Vec<Rule> {
+    let is_wanted = |rule: &&Rule| wanted.iter().any(|it| it.filter() == rule.filter());
+    if present.iter().filter(is_wanted).eq(wanted) {
+        return present.to_vec();
+    }
+    let mut rules = wanted.to_vec();
+    for rule in present.iter().filter(|rule| !is_wanted(rule)) {
+        insert(&mut rules, rule, None);
+    }
+    rules
+}
+
+/// Replaces the rules `old` by `new`. Rules that were added since `old` was read stay.
+///
+/// # Errors
+/// See [`AdminError`].
+pub fn replace(client: &mut Client, old: &[Rule], new: &[Rule]) -> Result<Applied, AdminError> {
+    let ((), applied) = change(client, |rules| {
+        rules.retain(|rule| !old.contains(rule));
+        *rules = merged(rules, new);
+        Ok(())
+    })?;
+    Ok(applied)
+}
+
 /// Waits until the text of the active rules of every live broker satisfies `is_applied`.
 pub fn await_rules(
     client: &mut Client,
@@ -95,8 +131,7 @@ fn change<T>(
     edit: impl Fn(&mut Vec<Rule>) -> Result<T, AdminError>,
 ) -> Result<(T, Applied), AdminError> {
     let (old, new, result) = shared_setting::edit(client, RULES_SETTING, |client| {
-        let status = client.across_failover(|it| it.mapping(None))?;
-        let old: Rules = status.configured.unwrap_or(status.active).parse()?;
+        let old = configured(client)?;
         let mut rules = old.as_slice().to_vec();
         let result = edit(&mut rules)?;
         let new = Rules::new(rules)?;

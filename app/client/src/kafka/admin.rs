@@ -26,7 +26,7 @@ pub(super) const DESCRIBE_CONFIGS_MAX: i16 = 4;
 /// Kafka's BROKER_NOT_AVAILABLE error code.
 const BROKER_NOT_AVAILABLE: i16 = 8;
 
-const ALTER_CONFIGS_MAX: i16 = 1;
+pub(super) const ALTER_CONFIGS_MAX: i16 = 1;
 const CREATE_PARTITIONS_MAX: i16 = 3;
 const DELETE_RECORDS_MAX: i16 = 2;
 
@@ -45,7 +45,7 @@ pub enum ConfigResource<'a> {
 
 impl ConfigResource<'_> {
     /// The resource type and resource name used in config requests.
-    fn resource(self) -> (i8, String) {
+    pub(super) fn resource(self) -> (i8, String) {
         match self {
             Self::Topic(name) => (2, name.to_owned()),
             Self::Group(name) => (32, name.to_owned()),
@@ -55,7 +55,7 @@ impl ConfigResource<'_> {
     }
 
     /// The right to perform `operation` on the settings.
-    fn right(&self, operation: &'static str) -> Right<'_> {
+    pub(super) fn right(&self, operation: &'static str) -> Right<'_> {
         match self {
             Self::Topic(name) => Right::Topic(operation, name),
             Self::Group(name) => Right::Group(operation, name),
@@ -408,7 +408,7 @@ impl Client {
     }
 }
 
-fn change((key, value): &(String, Option<String>)) -> AlterableConfig {
+pub(super) fn change((key, value): &(String, Option<String>)) -> AlterableConfig {
     AlterableConfig::default()
         .with_name(text(key))
         .with_config_operation(if value.is_some() { OP_SET } else { OP_DELETE })

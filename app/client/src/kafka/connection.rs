@@ -194,7 +194,10 @@ impl Connection {
         self.version_in::<Q>(0..=version_max)
     }
 
-    fn version_in<Q: Request>(&self, versions: RangeInclusive<i16>) -> Result<i16, ClientError> {
+    pub(super) fn version_in<Q: Request>(
+        &self,
+        versions: RangeInclusive<i16>,
+    ) -> Result<i16, ClientError> {
         self.session
             .version::<Q>(versions)
             .map_err(|error| self.failed(error))

@@ -60,7 +60,7 @@ impl Client {
     ) -> Result<(), ClientError> {
         let present = self.salts(user)?;
         let upsertions = ScramHash::ALL.map(|hash| {
-            let with_present = present.get(&(hash as i8)).map(|salt| {
+            let with_present = present.get(&(hash as i8)).map(|(salt, _)| {
                 let salted =
                     hash.salted_password(password.expose().as_bytes(), salt, iterations.into());
                 (PRESENT_SALT_TAG, salted.into())
@@ -136,17 +136,19 @@ impl Client {
         result
     }
 
-    /// The salt of each credential of `user`, by its mechanism's code. A response with an error has none.
-    fn salts(&mut self, user: &str) -> Result<BTreeMap<i8, bytes::Bytes>, ClientError> {
+    /// The salt and the iteration count of each credential of `user`, by its mechanism's code. A response
+    /// with an error has none.
+    pub(super) fn salts(
+        &mut self,
+        user: &str,
+    ) -> Result<BTreeMap<i8, (bytes::Bytes, u32)>, ClientError> {
         let name = UserName::default().with_name(StrBytes::from_string(user.to_owned()));
         let request = DescribeUserScramCredentialsRequest::default().with_users(Some(vec![name]));
         let results = self.call(&request, DESCRIBE_MAX)?.results;
         let infos = results.into_iter().flat_map(|it| it.credential_infos);
         let salts = infos.filter_map(|mut it| {
-            Some((
-                it.mechanism,
-                it.unknown_tagged_fields.remove(&PRESENT_SALT_TAG)?,
-            ))
+            let salt = it.unknown_tagged_fields.remove(&PRESENT_SALT_TAG)?;
+            Some((it.mechanism, (salt, it.iterations.cast_unsigned())))
         });
         Ok(salts.collect())
     }

@@ -1,6 +1,7 @@
 //! The command line's own requests, which arrive on a Kafka listener under a private API key.
 
 pub(crate) mod clients;
+mod secrets;
 
 use bytes::Bytes;
 use highwater_broker::{Security, access};
@@ -76,6 +77,11 @@ async fn respond(
         }
         admin::CheckRecords::KEY => {
             return Ok(Box::new(check_records(frontend, caller, request).await?));
+        }
+        // It confirms a guess, so it needs the rights with which the secrets can be replaced.
+        admin::CompareSecrets::KEY => {
+            require(Operation::Alter).and(require(Operation::AlterConfigs))?;
+            return Ok(Box::new(secrets::compare(frontend, &request.decode()?)));
         }
         links::DescribeLinks::KEY => {
             require(Operation::Describe)?;

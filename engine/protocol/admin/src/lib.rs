@@ -14,6 +14,7 @@ pub mod health;
 pub mod link_summary;
 pub mod links;
 mod requests;
+mod secrets;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{
@@ -34,6 +35,7 @@ pub use requests::{
     DescribeRejected, DescribeSession, Disconnect, ListSessions, MappingStatus, RecordCheck,
     SessionDescription, SkipRejected, SkipRetained,
 };
+pub use secrets::{CompareSecrets, SaltedPassword};
 
 /// The API key, `HW`, as the first bytes of a request. It is far above Kafka's keys.
 pub const ADMIN_API_KEY: [u8; 2] = *b"HW";

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, ArgGroup, Args};
 use highwater_client::admin::loss;
 use highwater_client::kafka::Client;
-use highwater_client::login::{ClientConfig, host};
+use highwater_client::login::{ClientConfig, Login, host};
 use highwater_metadata::links::{LinkError, check_definition};
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rules};
 use highwater_protocol_admin::links::{AddLink, LinkAdded, LinkStatus};
@@ -98,21 +98,17 @@ pub(super) fn explain_bootstrap(arg: Arg) -> Arg {
 
 pub(super) fn run(args: &AddArgs) -> Result<(), Failure> {
     let definition = args.definition()?;
-    check_definition(&definition).map_err(|error| Failure::usage(error.to_string()))?;
     let (addresses, login) = args.edit.bootstrap.resolve()?;
     let local = addresses.list();
     let mut client = Client::connect(&local, &login)?;
-    let losses = match client.link(&definition.name)? {
-        None => lost_publishes(&mut client, &definition, None),
+    let old = client.link(&definition.name)?;
+    match &old {
         Some(_) if !args.replace => return Err(failed(&LinkError::Exists(definition.name))),
-        Some(old) => {
-            args.check_replacement(&old.definition, &definition)?;
-            let mut losses = loss::links::of_replacement(&old, &definition);
-            losses.extend(lost_publishes(&mut client, &definition, Some(&old)));
-            losses
-        }
-    };
-    warn_of_plaintext(&definition, login.tls.is_none() && !are_loopback(&local));
+        Some(old) => args.check_replacement(&old.definition, &definition)?,
+        None => {}
+    }
+    let losses = losses(&mut client, &definition, old.as_ref());
+    warn_of_plaintext(&definition, &local, &login);
     if !args.edit.loss.review(&losses)? {
         return Ok(());
     }
@@ -128,7 +124,7 @@ pub(super) fn run(args: &AddArgs) -> Result<(), Failure> {
 }
 
 impl AddArgs {
-    fn definition(&self) -> Result<LinkDefinition, Failure> {
+    pub(super) fn definition(&self) -> Result<LinkDefinition, Failure> {
         let addresses = self.to.as_ref().or(self.from.as_ref());
         let addresses = addresses.expect("one of them is required");
         let login = match &self.remote_config {
@@ -157,14 +153,16 @@ impl AddArgs {
                 follows_deletions: !self.keep_records,
             }
         };
-        Ok(LinkDefinition {
+        let definition = LinkDefinition {
             name: self.edit.name.clone(),
             bootstrap: addresses.list(),
             topics: NamePatterns::parse(&self.topics),
             direction,
             bytes_per_s_max: self.rate.map(|rate| rate.0),
             login,
-        })
+        };
+        check_definition(&definition).map_err(|error| Failure::usage(error.to_string()))?;
+        Ok(definition)
     }
 
     fn check_replacement(&self, old: &LinkDefinition, new: &LinkDefinition) -> Result<(), Failure> {
@@ -218,6 +216,17 @@ pub(super) fn check_remote_config(
     Ok(())
 }
 
+/// What it would lose to add the link `definition`, in place of `old` if there is one.
+pub(in crate::command) fn losses(
+    client: &mut Client,
+    definition: &LinkDefinition,
+    old: Option<&LinkStatus>,
+) -> Vec<String> {
+    let mut losses = old.map_or_else(Vec::new, |old| loss::links::of_replacement(old, definition));
+    losses.extend(lost_publishes(client, definition, old));
+    losses
+}
+
 /// A pull link that names a topic with MQTT messages is often a push link with the wrong option.
 fn lost_publishes(
     client: &mut Client,
@@ -251,7 +260,7 @@ fn lost_publishes(
         .collect()
 }
 
-pub(super) fn warn_if_unreachable(added: &LinkAdded) {
+pub(in crate::command) fn warn_if_unreachable(added: &LinkAdded) {
     if let Some(failure) = &added.failure {
         output::note(&format!(
             "warning: the other cluster is not reachable: {}. The link keeps trying; see `highwater \
@@ -272,8 +281,13 @@ fn are_loopback(addresses: &[String]) -> bool {
         .all(|host| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
 }
 
-/// `is_local_exposed` says whether the connection to this cluster crosses a network without TLS.
-fn warn_of_plaintext(definition: &LinkDefinition, is_local_exposed: bool) {
+/// `local` and `login` are the addresses of this cluster, and the login there.
+pub(in crate::command) fn warn_of_plaintext(
+    definition: &LinkDefinition,
+    local: &[String],
+    login: &Login,
+) {
+    let is_local_exposed = login.tls.is_none() && !are_loopback(local);
     let LinkLogin { tls, sasl } = &definition.login;
     if is_local_exposed && (sasl.is_some() || tls.as_ref().is_some_and(|tls| tls.key.is_some())) {
         output::note(

@@ -25,6 +25,7 @@ const READ_ONLY: &[u16] = &[
     admin::DescribeDisconnect::KEY,
     admin::health::DescribeHealth::KEY,
     links::CompareLink::KEY,
+    admin::CompareSecrets::KEY,
     links::DescribeLinks::KEY,
     admin::DescribeMapping::KEY,
     admin::DescribeRebalance::KEY,

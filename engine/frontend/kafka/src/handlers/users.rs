@@ -201,8 +201,7 @@ fn upsertion(
     }
     if let Some(present) = users.credential(&asked.name, change.hash)
         && let Some(salted) = asked.unknown_tagged_fields.get(&PRESENT_SALT_TAG)
-        && Credential::from_salted_password(change.hash, salted, present.salt(), iterations)
-            .is_ok_and(|it| it == *present)
+        && is_salted_password(present, salted, iterations)
     {
         change.credential = Some(present.clone());
         return Ok(change);
@@ -220,6 +219,12 @@ fn upsertion(
         credential.map_err(|it| (ResponseError::UnacceptableCredential, it.to_string()));
     change.credential = Some(credential?);
     Ok(change)
+}
+
+/// Whether `salted`, which was made with the salt of `present` and `iterations`, gives that credential.
+pub(crate) fn is_salted_password(present: &Credential, salted: &[u8], iterations: u32) -> bool {
+    Credential::from_salted_password(present.hash(), salted, present.salt(), iterations)
+        .is_ok_and(|it| it == *present)
 }
 
 fn repeated_user() -> ApiError {
