@@ -2,7 +2,7 @@
 
 import confluent_kafka as ck
 import confluent_kafka.admin as cka
-from sides import LIMIT_S, Fixture, Peer, Side, Task, cost_of
+from sides import LIMIT_S, Fixture, Peer, Side, Task, cost_of, file_of
 
 ONE_REQUEST = "one request to Kafka"
 
@@ -39,6 +39,19 @@ def delete_records(side: Side, partitions: int) -> float:
     return cost_of(lambda: [one.result() for one in side.admin.delete_records(wanted).values()]).seconds
 
 
+def apply(side: Side, count: int, is_repeated: bool) -> float:
+    """A file with two ACLs for each topic."""
+    names = side.new_names(count)
+    tables = (f'[topics."{name}"]\nsettings."retention.ms" = "30d"\n[[acls]]\nuser = "{name}"\n'
+              f'allow = ["read", "write"]\nresources = "topic:{name}"'.encode() for name in names)
+    file = file_of(side, tables)
+    if is_repeated:
+        side.command("apply", "-f", file)
+    seconds = cost_of(lambda: side.command("apply", "-f", file)).seconds
+    side.command("apply", "-f", file_of(side, []), "--prune", "--yes")
+    return seconds
+
+
 def fill_to(side: Side, count: int) -> None:
     while (missing := count - len(side.admin.list_topics(timeout=LIMIT_S).topics)) > 0:
         names = side.new_names(min(missing, 500))
@@ -72,12 +85,15 @@ def one_setting(side: Side, existing: int) -> float:
 
 
 EMPTY, MANY = Fixture(), Fixture(fill_to)
+WITH_ACLS = Fixture(settings={"authorizer.enable": "true", "super.users": "User:ANONYMOUS"})
 
 TASKS = [
     Task("topic_create", topic_create, (50, 500), "topics", "s", ONE_REQUEST, Peer.KAFKA, fixture=EMPTY),
     Task("topic_delete", topic_delete, (50, 500), "topics", "s", ONE_REQUEST, Peer.KAFKA, fixture=EMPTY),
     Task("delete_records", delete_records, (100, 1000), "partitions", "s", "Kafka", Peer.KAFKA,
          "which stores the new start offsets up to a minute later"),
+    Task("apply", lambda side, size: apply(side, size, is_repeated=False), (500, 5000), "topics", "s", "no peer", None, fixture=WITH_ACLS),
+    Task("apply_again", lambda side, size: apply(side, size, is_repeated=True), (500, 5000), "topics", "s", "no peer", None, fixture=WITH_ACLS),
     Task("one_setting", one_setting, (600, 6000), "topics", "s for 100", "Kafka", Peer.KAFKA, fixture=MANY),
     Task("one_topic", one_topic, (600, 6000), "other topics", "s for 100", "Kafka", Peer.KAFKA, fixture=MANY),
 ]

@@ -17,7 +17,7 @@ from harness.checks import equal, eventually
 from harness.ports import reserve_ports
 from harness.process import run
 
-from .secured_kafka import USER, SecuredKafka, read_topic
+from .secured_kafka import AUTHORIZER, USER, SecuredKafka, read_topic
 
 OAUTH = "org.apache.kafka.common.security.oauthbearer"
 TOKEN_SECONDS = 5
@@ -153,3 +153,24 @@ def test_user_set_and_delete_work_against_kafka(launcher):
     for name in ("ann", USER):
         user("delete", name)
     eventually(lambda: "SCRAM" not in user("list"), "no users")
+
+
+def test_the_dump_of_kafka_is_applied_once_its_passwords_are_set(launcher):
+    kafka, file = SecuredKafka(launcher), launcher.directory / "cluster.toml"
+    kafka.create_topic("shop.orders", 3, {"retention.ms": "3600000", "cleanup.policy": "compact"})
+    kafka.allow("topic", "shop.orders", "read", "write")
+    run(launcher.binary, "quota", "set", f"user:{USER}", "--produce", "1MiB", "-b", kafka.bootstrap)
+    run(launcher.binary, "group", "alter", "jobs", "-c", "share.auto.offset.reset=earliest", "-b", kafka.bootstrap)
+    eventually(lambda: "[groups.jobs]" in run(launcher.binary, "dump", "-b", kafka.bootstrap), "the last change")
+    dumped = run(launcher.binary, "dump", "-b", kafka.bootstrap)
+    for line in ("partitions = 3", '"retention.ms" = "1h"', f"[users.{USER}]", 'allow = ["read", "write"]', '"1MiB/s"'):
+        assert line in dumped, dumped
+
+    broker = launcher.cluster(1, AUTHORIZER).start().brokers[1]
+    apply = launcher.binary, "apply", "-f", file, "-b", broker.bootstrap
+    file.write_text(dumped)
+    assert "no such secret" in run(*apply, code=2)
+    file.write_text(dumped.replace("password = {}", 'password = { env = "SECRET" }'))
+    run(*apply, SECRET="secret")
+    file.write_text(dumped)
+    assert run(*apply, "--prune", "--dry-run") == "no differences\n"

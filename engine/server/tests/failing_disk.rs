@@ -200,6 +200,8 @@ fn a_deletion_of_records_is_acknowledged_when_it_is_durable() {
             );
         }
         world.sim_disk().set_free(0);
+        // Until the broker has measured the volume, the journal takes the deletion.
+        world.sleep(std::time::Duration::from_secs(5)).await;
         for _ in 0..3 {
             let (code, _) = trim(&mut client, "t", 2).await;
             assert_eq!(code, KAFKA_STORAGE_ERROR);

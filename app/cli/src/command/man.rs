@@ -20,7 +20,7 @@ Examples:
 /// The date of the pages. It is fixed, so that a package build is reproducible.
 const DATE: &str = "2026-12-26";
 
-const EXIT_CODES: [(u8, &str); 7] = [
+const EXIT_CODES: [(u8, &str); 8] = [
     (0, "Success."),
     (exit::FAILED, "The operation failed."),
     (exit::USAGE, "The command line or a setting is invalid."),
@@ -31,6 +31,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
     ),
     (exit::TIMED_OUT, "The operation timed out."),
     (exit::CORRUPT, "Data is corrupt."),
+    (exit::DRIFT, "`apply --dry-run` has found differences."),
 ];
 
 /// Arguments of `man`.

@@ -239,8 +239,8 @@ fn with_two_records(rt: &TestRuntime, count: u32) -> (Arc<GroupCommit>, Vec<Test
 
 fn delete_before(rt: &TestRuntime, partitions: &[TestPartition], to: u64) {
     let limit = Duration::from_secs(1);
-    let all =
-        (partitions.iter()).map(|it| Box::pin(it.delete_records(Some(Offset(to)), limit)) as _);
+    let all = (partitions.iter())
+        .map(|partition| Box::pin(partition.delete_records(Some(Offset(to)), limit)) as _);
     let results: Vec<Result<Offset, crate::OffsetError>> =
         rt.block_on(highwater_runtime::task::join_all(all.collect()));
     for result in results {

@@ -209,6 +209,7 @@ fn renewals_delete_no_object_and_still_outdate_a_copy() {
         );
         assert_eq!((names.len(), objects.urls("/owner/")), (1, names));
         // This copy knows the name of the object, but not its last content.
+        copy.sim_disk().kill();
         copy.sim_disk()
             .restore(original.machine().sim_disk().image());
         world.sleep(Duration::from_secs(61)).await;
