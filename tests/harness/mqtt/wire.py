@@ -36,6 +36,8 @@ class Message:
     dup: bool = dataclasses.field(default=False, compare=False, repr=False)
     # The user properties `$replay.NAME` of a received message, by NAME. They are not in `properties`.
     replay: dict = dataclasses.field(default_factory=dict, compare=False, repr=False)
+    # The user property `highwater.path` of a received message, which has random cluster ids. It is not in `properties`.
+    path: str | None = dataclasses.field(default=None, compare=False, repr=False)
 
 
 @dataclasses.dataclass
@@ -201,6 +203,18 @@ def take_replay_properties(values):
     return replay
 
 
+def take_path(values):
+    """Removes the user property `highwater.path` from `values`, and returns its value."""
+    path = None
+    for name, value in values.pop("user", ()):
+        if name == "highwater.path":
+            assert path is None, f"the property {name} occurs twice"
+            path = value
+        else:
+            values.setdefault("user", []).append((name, value))
+    return path
+
+
 def decode(raw, version):
     """Decodes one whole packet that a server sent."""
     fields, got = Fields(raw), Packet(NAMES[raw[0] >> 4], raw[0] & 15)
@@ -211,7 +225,7 @@ def decode(raw, version):
         got.packet_id = fields.number("H") if qos else 0
         values = fields.properties() if version == 5 else {}
         got.message = Message(topic, fields.take(fields.left()), qos, bool(got.flags & 1), values, got.packet_id,
-                              bool(got.flags & 8), take_replay_properties(values))
+                              bool(got.flags & 8), take_replay_properties(values), take_path(values))
     elif got.name in ("SUBACK", "UNSUBACK"):
         got.packet_id = fields.number("H")
         got.properties = fields.properties() if version == 5 else {}
