@@ -19,8 +19,8 @@ const CLUSTER_ID_BYTES_MAX: usize = 128;
 pub(crate) struct LoopGuard {
     own_id: String,
     remote_id: String,
-    /// The CRC-32C of the remote topic name of the last received message.
-    received_name_crc: u32,
+    /// The CRC-32C of the remote topic name of the last received message; `None` if it begins a new path.
+    received_name_crc: Option<u32>,
 }
 
 /// The cluster id among the `properties` of a CONNECT or a CONNACK, if it can be an entry of a path.
@@ -36,7 +36,7 @@ impl LoopGuard {
             own_id: own_id.to_owned(),
             remote_id: cluster_id_in(properties)
                 .map_or_else(|| format!("{own_id}/{name}"), str::to_owned),
-            received_name_crc: 0,
+            received_name_crc: None,
         }
     }
 
@@ -52,14 +52,20 @@ impl LoopGuard {
 
     /// Records the remote topic name of a message, before it gets its local one.
     pub(super) fn on_received(&mut self, name: &str) {
-        self.received_name_crc = crc::crc32c(name.as_bytes());
+        self.received_name_crc = Some(crc::crc32c(name.as_bytes()));
+    }
+
+    /// Lets that message begin a new path, because it is a retained copy, which may return to its source.
+    pub(super) fn on_copy(&mut self) {
+        self.received_name_crc = None;
     }
 
     /// The properties with which that message is stored; `None` if it must be dropped.
     pub(super) fn received_properties(&self, publish: &Publish<'_>) -> Option<BytesMut> {
-        let path = self.open_path(publish, || {
-            crc::append(self.received_name_crc, publish.payload)
-        })?;
+        let path = match self.received_name_crc {
+            Some(name_crc) => self.open_path(publish, || crc::append(name_crc, publish.payload))?,
+            None => ClusterPath::default(),
+        };
         Some(with_path(publish, path, &self.remote_id))
     }
 

@@ -94,8 +94,15 @@ impl Session {
 
     /// Decides on a PUBLISH with the RETAIN flag, and acknowledges it if it is skipped.
     pub(crate) fn receive_retained(&mut self, publish: &Publish<'_>) -> Action {
-        let remote = self.remote.as_mut();
-        let action = remote.map_or(Action::Store, |it| it.resync.receive(publish));
+        let Some(remote) = &mut self.remote else {
+            return Action::Store;
+        };
+        if remote.resync.is_compared()
+            && let Some(guard) = &mut remote.loop_guard
+        {
+            guard.on_copy();
+        }
+        let action = remote.resync.receive(publish);
         if action == Action::Skip {
             self.respond_to(publish, ReasonCode::SUCCESS);
         }

@@ -113,6 +113,11 @@ impl Resync {
         Action::Store
     }
 
+    /// Whether the message at the start of the input is a remote copy that has been compared.
+    pub(super) fn is_compared(&self) -> bool {
+        self.next_action.is_some()
+    }
+
     /// Completes [`Action::Compare`]. Returns whether `name` must be cleared at the remote broker.
     pub(super) fn compared(&mut self, name: &str, result: Comparison) -> bool {
         self.next_action = Some(match result {
