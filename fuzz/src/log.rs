@@ -6,7 +6,8 @@ use highwater_log::{
     BatchSelector, EncodedLimits, Log, LogConfig, OpenOptions, ReadError, SegmentCompression,
     SegmentVerifier,
 };
-use highwater_record::{CrcSeed, Headers, StoredBatch, from_columns, to_columns};
+use highwater_record::columns::{first_since, from_columns, to_columns};
+use highwater_record::{CrcSeed, Headers, StoredBatch};
 use highwater_runtime::{Disk, Kv};
 use highwater_sim_runtime::TestRuntime;
 use highwater_types::{Offset, Position, TopicId, TopicPartition};
@@ -123,6 +124,9 @@ fn stored_batch(input: &[u8]) -> bool {
 /// The length of the batches, and the decompressed content of a packed block.
 fn columns(input: &[u8]) -> bool {
     input.split_first_chunk().is_some_and(|(len, columns)| {
+        if let Some((prefix, rest)) = columns.split_first_chunk() {
+            _ = first_since(prefix, rest, highwater_types::Offset::ZERO, i64::MAX);
+        }
         from_columns(columns, u16::from_be_bytes(*len).into()).is_some()
     })
 }

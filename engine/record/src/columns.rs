@@ -14,10 +14,11 @@
 use highwater_types::{LeaderEpoch, Offset, Position};
 
 use crate::frame::{METADATA_FIXED_BYTES, METADATA_VERSION, at, frame_crc};
-use crate::{Corrupt, CorruptReason, CrcSeed, FIXED_BYTES, Flags, FrameView, StoredBatch, crc};
+use crate::{BatchFacts, BatchKind, Corrupt, CorruptReason, CrcSeed};
+use crate::{FIXED_BYTES, Flags, FrameView, StoredBatch, crc};
 
 /// The size of the seed and the column lengths.
-const PREFIX_BYTES: usize = 20;
+pub const PREFIX_BYTES: usize = 20;
 
 /// Verifies the complete stored batches in `batches` and returns them as columns, which are never
 /// more than 20 bytes longer. `at` is their position, for errors.
@@ -75,11 +76,8 @@ pub fn to_columns(batches: &[u8], at: Position, seed: CrcSeed) -> Result<Vec<u8>
 #[must_use]
 pub fn from_columns(columns: &[u8], len: usize) -> Option<Vec<u8>> {
     let (prefix, mut bodies) = columns.split_first_chunk::<PREFIX_BYTES>()?;
-    let word = |index: usize| u32::from_be_bytes(prefix.as_chunks().0[index]);
-    let seed = CrcSeed(word(0));
-    let mut column = |index| bodies.split_off(..word(index) as usize);
-    let (mut heads, mut timestamps) = (column(1)?, column(2)?);
-    let (mut lengths, mut protocol) = (column(3)?, column(4)?);
+    let seed = CrcSeed(word(prefix, 0));
+    let [mut heads, mut timestamps, mut lengths, mut protocol] = split(prefix, &mut bodies)?;
     let mut out = Vec::with_capacity(len);
     let (mut offset, mut timestamp, mut epoch) = (0_u64, 0_i64, LeaderEpoch(0));
     while !heads.is_empty() {
@@ -122,6 +120,57 @@ pub fn from_columns(columns: &[u8], len: usize) -> Option<Vec<u8>> {
         out.extend_from_slice(data);
     }
     (out.len() == len).then_some(out)
+}
+
+/// The length of the columns between `prefix` and the bodies.
+#[must_use]
+pub fn len_before_bodies(prefix: &[u8; PREFIX_BYTES]) -> u64 {
+    (1..=4).map(|index| u64::from(word(prefix, index))).sum()
+}
+
+/// The offset, timestamp and leader epoch of the first record from offset `from` on whose timestamp
+/// is `>= since`. `columns` follow `prefix`, and may end before the bodies. Returns `None` if there is
+/// no such record, or if they are malformed. Any input is safe.
+#[must_use]
+pub fn first_since(
+    prefix: &[u8; PREFIX_BYTES],
+    mut columns: &[u8],
+    from: Offset,
+    since: i64,
+) -> Option<(Offset, i64, LeaderEpoch)> {
+    let [mut heads, mut timestamps, _, mut protocol] = split(prefix, &mut columns)?;
+    let (mut offset, mut timestamp) = (Offset::ZERO, 0_i64);
+    // `None` in a batch that has no such record.
+    let mut epoch = None;
+    loop {
+        let flags = Flags(u16::try_from(take(&mut heads)?).ok()?);
+        offset = Offset(offset.0.wrapping_add_signed(take_delta(&mut heads)?));
+        timestamp = timestamp.wrapping_add(take_delta(&mut timestamps)?);
+        let (_key_len, _headers_len) = (take(&mut heads)?, take(&mut heads)?);
+        let protocol_data = take_part(&mut heads, &mut protocol)?;
+        if flags.has(Flags::FIRST_OF_BATCH) {
+            let _epoch = take(&mut heads)?;
+            let (facts, _) = BatchFacts::decode(protocol_data, offset).ok()?;
+            let has_records = matches!(facts.kind, BatchKind::Records | BatchKind::Control);
+            epoch = (has_records && facts.max_timestamp >= since).then_some(facts.leader_epoch);
+        }
+        if let Some(epoch) = epoch
+            && offset >= from
+            && timestamp >= since
+        {
+            return Some((offset, timestamp, epoch));
+        }
+    }
+}
+
+fn word(prefix: &[u8; PREFIX_BYTES], index: usize) -> u32 {
+    u32::from_be_bytes(prefix.as_chunks().0[index])
+}
+
+/// Takes the four columns before the bodies from `columns`.
+fn split<'a>(prefix: &[u8; PREFIX_BYTES], columns: &mut &'a [u8]) -> Option<[&'a [u8]; 4]> {
+    let mut column = |index| columns.split_off(..word(prefix, index) as usize);
+    Some([column(1)?, column(2)?, column(3)?, column(4)?])
 }
 
 #[inline]
@@ -200,6 +249,19 @@ mod tests {
         let bytes = batches();
         let columns = to_columns(&bytes, Position(0), seed()).expect("they are valid");
         assert_eq!(from_columns(&columns, bytes.len()), Some(bytes));
+    }
+
+    #[test]
+    fn a_search_by_timestamp_needs_no_bodies() {
+        let columns = to_columns(&batches(), Position(0), seed()).expect("they are valid");
+        let (prefix, rest) = columns.split_first_chunk().expect("it has a prefix");
+        let front = &rest[..len_before_bodies(prefix) as usize];
+        let at = |index: u64| Offset((1 << 40) + index);
+        let find = |from, since| first_since(prefix, front, at(from), since);
+        assert_eq!(find(0, 5), Some((at(0), 5, LeaderEpoch(0))));
+        assert_eq!(find(0, 6), Some((at(2), i64::MAX, LeaderEpoch(0))));
+        assert_eq!(find(3, 1), Some((at(4), 5, LeaderEpoch(900))));
+        assert_eq!(find(7, 1), None);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 mod batch_sizes;
 mod builder;
 mod cluster_path;
-mod columns;
+pub mod columns;
 mod compact;
 mod corrupt;
 pub mod crc;
@@ -30,7 +30,6 @@ mod wire_len;
 pub use batch_sizes::{BatchSizes, Packing};
 pub use builder::{BatchBuilder, NewRecord};
 pub use cluster_path::ClusterPath;
-pub use columns::{from_columns, to_columns};
 pub use compact::{BatchEdit, BatchRewriter, write_placeholder};
 pub use corrupt::{Corrupt, CorruptReason};
 pub use crc_seed::CrcSeed;

@@ -39,7 +39,7 @@ pub fn add(seeds: &mut Seeds) {
         "columns",
         [
             &len(&all)[2..],
-            &to_columns(&all, Position(0), crc_seed()).expect("valid"),
+            &columns::to_columns(&all, Position(0), crc_seed()).expect("valid"),
         ]
         .concat(),
     );

@@ -1,4 +1,4 @@
-//! Reads for Fetch and ListOffsets that take v2 batches from encoded blocks (ADR 29).
+//! Reads for Fetch and ListOffsets that use the blocks of a packed file without unpacking them (ADR 29).
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use highwater_types::Offset;
 use super::prefetch::Prefetch;
 use super::{LocalLog, PACKED_BYTES_MAX, TimestampAndOffset};
 use crate::EncodedLimits;
-use crate::packed::{BlockRead, ReadFormat, Table};
+use crate::packed::{BlockRead, ColumnSearch, ReadFormat, Table};
 use crate::segment::Segment;
 
 /// A larger block is unpacked on the compute pool for a lookup by timestamp.
@@ -92,13 +92,29 @@ impl LocalLog {
         is_searched.then(|| self.find_encoded(offsets, WHOLE_BLOCK))?
     }
 
-    /// Finds the first record since `timestamp` in that block, and decompresses only its batch. After
-    /// `None`, the frames must be searched, which also reports any corruption.
-    pub(super) fn search_encoded(
+    /// Like [`LocalLog::encoded_block_since`], for a column block.
+    pub(super) fn column_block_since(
+        &self,
+        segment: &Segment,
+        timestamp: i64,
+    ) -> Option<ColumnSearch> {
+        segment.packed.as_ref()?;
+        self.with_blocks(segment, |file, table| {
+            ColumnSearch::find(file, table, timestamp, self.start, SEARCHED_BYTES_MAX)
+        })
+    }
+
+    /// Finds the first record since `timestamp` in that block, and decompresses only its batch or its
+    /// timestamps. After `None`, the frames must be searched, which also reports any corruption.
+    pub(super) fn search_block(
         &self,
         segment: &Segment,
         timestamp: i64,
     ) -> Option<TimestampAndOffset> {
+        if let Some(search) = self.column_block_since(segment, timestamp) {
+            // The file may still have records that were truncated.
+            return search.run().filter(|found| found.offset < segment.end);
+        }
         let block = self.encoded_block_since(segment, timestamp)?;
         for batch in block.read(self.dir.crc_seed, WHOLE_BLOCK)? {
             if BatchHeader::parse(&batch.wire).ok()?.max_timestamp < timestamp {

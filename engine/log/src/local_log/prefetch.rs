@@ -164,6 +164,9 @@ impl LocalLog {
         if let Some(block) = self.encoded_block_since(segment, timestamp) {
             return block.prefetch();
         }
+        if let Some(block) = self.column_block_since(segment, timestamp) {
+            return block.prefetch();
+        }
         self.ensure_index(segment, &file).ok()?;
         let entry = segment.cache().index.as_ref()?.floor_time(timestamp);
         let offset_delta = entry.map_or(0, |entry| entry.offset_delta);

@@ -75,7 +75,7 @@ impl<'a> TimestampSearch<'a> {
             if self.local.max_timestamp_of(segment)? < timestamp {
                 continue;
             }
-            if let Some(found) = self.local.search_encoded(segment, timestamp) {
+            if let Some(found) = self.local.search_block(segment, timestamp) {
                 return Ok((found.offset < self.limit).then_some(found));
             }
             let (mut scanner, _) = self

@@ -63,12 +63,7 @@ impl BlockRead {
 
     /// Loads the blocks into the page cache. Returns `None` if they are there.
     pub(crate) fn prefetch(&self) -> Option<Prefetch> {
-        let load = self.file.prefetch(self.blocks[0].at, self.stored_len())?;
-        Some(Box::pin(async move {
-            // The read falls back to the frames, and reports any error of those.
-            let _ = load.await;
-            Ok(())
-        }))
+        prefetch(&self.file, self.blocks[0].at, self.stored_len())
     }
 
     /// Verifies the blocks, and returns their batches up to the first corrupt or unreadable block. See
@@ -101,4 +96,14 @@ impl BlockRead {
     fn stored_len(&self) -> usize {
         self.blocks.iter().map(|block| block.entry.len()).sum()
     }
+}
+
+/// Loads stored blocks into the page cache. Returns `None` if they are there.
+pub(super) fn prefetch(file: &File, at: u64, len: usize) -> Option<Prefetch> {
+    let load = file.prefetch(at, len)?;
+    Some(Box::pin(async move {
+        // The read falls back to the frames, and reports any error of those.
+        let _ = load.await;
+        Ok(())
+    }))
 }

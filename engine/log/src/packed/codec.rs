@@ -4,11 +4,14 @@
 //! codec u8 | plain_len u32 | plain_crc u32 | columns_len u32 | compressed columns
 //! ```
 
+use std::io::Read;
+
 use bytes::BufMut;
 use highwater_batch::Scratch;
 use highwater_codec::Input;
+use highwater_record::columns::{PREFIX_BYTES, from_columns, len_before_bodies, to_columns};
 use highwater_record::crc::crc32c;
-use highwater_record::{Corrupt, CrcSeed, from_columns, to_columns};
+use highwater_record::{Corrupt, CrcSeed};
 use highwater_types::Position;
 
 use super::encoded_block::{EncodedBlock, is_encoded};
@@ -90,21 +93,55 @@ pub(super) fn decompress_unchecked(block: &[u8], len_max: usize) -> Option<Decom
 
 /// Like [`decompress_unchecked`], for a column block.
 pub(super) fn decompress_columns(block: &[u8], len_max: usize) -> Option<Decompressed> {
-    let mut input = Input::new(block);
-    let id = input.u8().ok()?;
-    let len = input.u32().ok()? as usize;
-    let crc = input.u32().ok()?;
-    let columns_len = input.u32().ok()? as usize;
-    if len > len_max || columns_len > len + COLUMNS_EXCESS_BYTES {
-        return None;
-    }
-    let columns = match id {
-        LZ4 => lz4_flex::block::decompress(input.rest(), columns_len).ok()?,
-        ZSTD => zstd::bulk::decompress(input.rest(), columns_len).ok()?,
-        _ => return None,
-    };
+    let block = ColumnBlock::parse(block, len_max)?;
     Some(Decompressed {
-        batches: from_columns(&columns, len)?,
-        expected_crc: crc,
+        batches: from_columns(&block.columns()?, block.plain_len)?,
+        expected_crc: block.plain_crc,
     })
+}
+
+/// The columns of a column block, at least up to their bodies, which are most of the work.
+pub(super) fn decompress_to_bodies(block: &[u8], len_max: usize) -> Option<Vec<u8>> {
+    let block = ColumnBlock::parse(block, len_max)?;
+    if block.codec != ZSTD {
+        return block.columns();
+    }
+    let mut decoder = zstd::Decoder::with_buffer(block.compressed).ok()?;
+    let mut prefix = [0; PREFIX_BYTES];
+    decoder.read_exact(&mut prefix).ok()?;
+    let len = len_before_bodies(&prefix).min(block.columns_len as u64);
+    let mut columns = prefix.to_vec();
+    decoder.take(len).read_to_end(&mut columns).ok()?;
+    Some(columns)
+}
+
+struct ColumnBlock<'a> {
+    codec: u8,
+    plain_len: usize,
+    plain_crc: u32,
+    columns_len: usize,
+    compressed: &'a [u8],
+}
+
+impl<'a> ColumnBlock<'a> {
+    fn parse(block: &'a [u8], len_max: usize) -> Option<Self> {
+        let mut input = Input::new(block);
+        let block = Self {
+            codec: input.u8().ok()?,
+            plain_len: input.u32().ok()? as usize,
+            plain_crc: input.u32().ok()?,
+            columns_len: input.u32().ok()? as usize,
+            compressed: input.rest(),
+        };
+        let columns_len_max = block.plain_len + COLUMNS_EXCESS_BYTES;
+        (block.plain_len <= len_max && block.columns_len <= columns_len_max).then_some(block)
+    }
+
+    fn columns(&self) -> Option<Vec<u8>> {
+        match self.codec {
+            LZ4 => lz4_flex::block::decompress(self.compressed, self.columns_len).ok(),
+            ZSTD => zstd::bulk::decompress(self.compressed, self.columns_len).ok(),
+            _ => None,
+        }
+    }
 }

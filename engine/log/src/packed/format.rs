@@ -284,9 +284,13 @@ impl Table {
         timestamp: i64,
         from: Offset,
     ) -> Option<(Range<Offset>, usize)> {
-        let mut entries = self.blocks.iter().map(|block| &block.entry);
-        let first = entries.find(|entry| entry.max_timestamp >= timestamp && entry.end > from)?;
+        let first = self.first_since(timestamp, from)?.entry;
         Some((first.base.max(from)..first.end, first.plain_len as usize))
+    }
+
+    pub(super) fn first_since(&self, timestamp: i64, from: Offset) -> Option<&StoredBlock> {
+        let mut blocks = self.blocks.iter();
+        blocks.find(|block| block.entry.max_timestamp >= timestamp && block.entry.end > from)
     }
 
     /// The position index of the blocks that start at `offsets`, and their largest timestamp.

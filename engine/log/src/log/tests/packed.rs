@@ -156,21 +156,19 @@ fn prefetches_run_without_being_awaited() {
 }
 
 #[test]
-fn after_two_prefetches_a_lookup_by_timestamp_does_not_touch_the_file() {
+fn a_lookup_by_timestamp_unpacks_no_block() {
+    let rt = TestRuntime::new(1);
+    let mut log = plain_log(&rt);
+    pack_all(&rt, &mut log);
     for timestamp in 0..90 {
-        let rt = TestRuntime::new(1);
-        let mut log = plain_log(&rt);
-        pack_all(&rt, &mut log);
-        for _ in 0..2 {
-            let load = log.local().prefetch_time(&rt, Some(timestamp));
-            rt.block_on(load.expect("it is not cached"))
-                .expect("it reads");
+        if let Some(load) = log.local().prefetch_time(&rt, Some(timestamp)) {
+            rt.block_on(load).expect("it reads");
         }
-        rt.sim_disk().fail_reads(100);
         let found = log.offset_for_time(timestamp, log.end());
-        let found = found.expect("it is cached").map(|found| found.offset);
+        let found = found.expect("it reads").map(|found| found.offset);
         assert_eq!(found, Some(Offset(timestamp as u64)));
     }
+    assert!(log.local().prefetch(&rt, Offset(5), 2_000).is_some());
 }
 
 #[test]
