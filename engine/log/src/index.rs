@@ -224,18 +224,24 @@ pub(crate) fn delta(offset: Offset, start: Offset) -> u32 {
     u32::try_from(offset.since(start)).unwrap_or(u32::MAX)
 }
 
-/// Removes all entries of a deleted partition from the index store.
+/// Removes all entries of deleted partitions from the index store, in one write.
 ///
 /// # Errors
 /// [`KvError`]: stale keys remain. They contain a topic id that is never reused.
-pub fn delete_partition_index(kv: &Kv, topic_id: TopicId, partition: u32) -> Result<(), KvError> {
-    let index = KvIndex {
-        topic_id,
-        partition,
-    };
-    let from = index.key(SegmentNo(0), 0);
-    let to = index.key(SegmentNo(u64::MAX), SUMMARY);
-    kv.write(&[KvOp::DeleteRange { from, to }])
+pub fn delete_partition_indexes(
+    kv: &Kv,
+    partitions: impl IntoIterator<Item = (TopicId, u32)>,
+) -> Result<(), KvError> {
+    let ranges = partitions.into_iter().map(|(topic_id, partition)| {
+        let index = KvIndex {
+            topic_id,
+            partition,
+        };
+        let from = index.key(SegmentNo(0), 0);
+        let to = index.key(SegmentNo(u64::MAX), SUMMARY);
+        KvOp::DeleteRange { from, to }
+    });
+    kv.write(&Vec::from_iter(ranges))
 }
 
 #[cfg(test)]

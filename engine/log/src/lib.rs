@@ -51,7 +51,7 @@ pub use data_dir::{
 pub use epochs::{EpochEntry, LeaderEpochCache};
 pub use error::{AppendError, LogError, ReadError, ReplicaError};
 pub use highwater_journal::{JournalSample, ReplayReport};
-pub use index::delete_partition_index;
+pub use index::delete_partition_indexes;
 pub use journal_entry::{decode_entry, needs_replay};
 pub use local_log::{
     LocalLog, MaxTimestamps, PackingPolicy, Prefetch, SegmentInfo, SegmentRange, SegmentScrub,

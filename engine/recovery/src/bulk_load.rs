@@ -9,7 +9,7 @@ use highwater_broker::KV_DIR;
 use highwater_log::{
     AppendError, CleanError, DataDir, DataDirError, DataDirOptions, EncodedBatch, Log,
     LogCheckpoint, LogConfig, LogError, PackStep, PackingConfig, ReplicaError, SegmentPacker,
-    delete_partition_index,
+    delete_partition_indexes,
 };
 use highwater_metadata::{MetadataRecord, MetadataState, TopicSettings, bootstrap_raft_log};
 use highwater_partition::{batch_codec, segment_compression};
@@ -341,7 +341,7 @@ impl BulkLoader {
     /// [`BulkLoadError`].
     pub fn discard_log(&self, bulk: BulkLog) -> Result<(), BulkLoadError> {
         drop(bulk.log);
-        delete_partition_index(&self.kv, bulk.topic_id, bulk.name.partition)?;
+        delete_partition_indexes(&self.kv, [(bulk.topic_id, bulk.name.partition)])?;
         Ok(self.runtime.disk().remove_dir(&bulk.name.to_string())?)
     }
 

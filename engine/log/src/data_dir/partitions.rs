@@ -87,8 +87,10 @@ impl DataDir {
                 .lock()
                 .remove(&TopicIdPartition::new(*topic_id, name.partition));
             let to = deleted_name(name, *topic_id);
-            let moved = remove_dir_if_exists(&self.disk, &to)
-                .and_then(|()| self.disk.rename(&name.to_string(), &to));
+            let rename = || self.disk.rename(&name.to_string(), &to);
+            // An earlier replica of the partition may have left that name.
+            let moved =
+                rename().or_else(|_| remove_dir_if_exists(&self.disk, &to).and_then(|()| rename()));
             match moved {
                 Err(error) if error.kind != DiskErrorKind::NotFound => {
                     failed.push((name.clone(), error));

@@ -28,11 +28,10 @@ impl LogManager {
         if dirs.is_empty() {
             return;
         }
-        for (name, topic) in dirs {
-            if let Some(kv) = &ctx.kv {
-                // Leftover entries take space but are never used.
-                let _ = highwater_log::delete_partition_index(kv, *topic, name.partition);
-            }
+        if let Some(kv) = &ctx.kv {
+            // Leftover entries take space but are never used.
+            let partitions = dirs.iter().map(|(name, topic)| (*topic, name.partition));
+            let _ = highwater_log::delete_partition_indexes(kv, partitions);
         }
         let failed = BTreeMap::from_iter(ctx.data_dir.delete_partitions(dirs).await);
         let named = dirs.iter().filter(|(name, _)| failed.contains_key(name));
@@ -48,7 +47,12 @@ impl LogManager {
         }
         // These replicas must be removed from the checkpoint. If one is reassigned back and this
         // broker crashes, its new log would otherwise appear to have lost the old one's records.
-        self.write_checkpoint().await;
+        // The id of a deleted topic never returns.
+        let may_return =
+            |(_, topic): &(_, TopicId)| ctx.metadata.state().topic_by_id(*topic).is_some();
+        if dirs.iter().any(may_return) {
+            self.write_checkpoint().await;
+        }
     }
 
     /// Removes the directories that were renamed for their removal, also by an earlier run.

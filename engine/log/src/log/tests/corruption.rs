@@ -376,7 +376,7 @@ fn a_missing_or_wrong_index_does_not_change_results() {
     let changes: [(&str, Change); 4] = [
         ("good", |_| {}),
         ("missing", |kv| {
-            crate::delete_partition_index(kv, TOPIC, 0).expect("the store is good")
+            crate::delete_partition_indexes(kv, [(TOPIC, 0)]).expect("the store is good")
         }),
         ("positions off", |kv| {
             for (key, value) in kv.scan(&[0], &[255; 40], 1000).expect("the store is good") {

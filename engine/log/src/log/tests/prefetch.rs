@@ -14,7 +14,7 @@ fn reopened(rt: &TestRuntime) -> (TestLog, Kv) {
 }
 
 fn clear(kv: &Kv) {
-    crate::delete_partition_index(kv, TOPIC, 0).expect("the store is good");
+    crate::delete_partition_indexes(kv, [(TOPIC, 0)]).expect("the store is good");
 }
 
 #[test]
