@@ -9,6 +9,9 @@ use kafka_protocol::error::ResponseError;
 use super::{AdminError, shared_setting};
 use crate::kafka::{Client, ClientError, TIMEOUT};
 
+/// After this long, a partition in which the new rules have no start offset counts as unavailable.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The pause between two checks whether a broker applies new rules.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -113,7 +116,12 @@ pub fn await_rules(
     for (id, addr) in client.across_failover(Client::cluster)?.brokers {
         pending = loop {
             match client.mapping(Some(&addr)) {
-                Ok(status) if is_applied(&status.active) => break status.pending,
+                Ok(status)
+                    if is_applied(&status.active)
+                        && (status.pending.is_empty() || began.elapsed() > FENCE_TIMEOUT) =>
+                {
+                    break status.pending;
+                }
                 // A broker that has just died gets the rules before it serves again.
                 Err(error) if error.is_outage() => break pending,
                 Ok(_) if began.elapsed() < TIMEOUT => thread::sleep(POLL_INTERVAL),

@@ -137,15 +137,19 @@ impl MetadataState {
 
     /// The mapping in which `rules` apply from `ends` on. In a partition without an end offset, the
     /// earlier rules keep applying to Kafka records until a later call has one.
+    ///
+    /// In a topic from which names move, they do so until [`MetadataState::mapping_with_fenced`]: its leaders
+    /// still append what links have placed by them.
     #[must_use]
     pub fn mapping_with(&self, rules: &Rules, ends: &EndOffsets) -> Mapping {
+        let (routing, unknown) = (self.routing_with(rules, ends), EndOffsets::new());
         let next = |topic: &Topic| {
-            let end = |at| {
-                ends.get(&TopicIdPartition::new(topic.id, at))
-                    .copied()
-                    .unwrap_or(PENDING)
-            };
-            let ends: Vec<Offset> = (0..topic.partitions.len() as u32).map(end).collect();
+            let is_target = self
+                .mapping()
+                .history(topic)
+                .is_some_and(|history| history.is_target());
+            let is_fenced = is_target && routing.is_moving_from(&topic.name);
+            let ends = ends_of(topic, if is_fenced { &unknown } else { ends });
             let Some(history) = self.mapping().history(topic) else {
                 // A mirrored topic holds the source's publishes, whether the rule or the link came first.
                 let is_whole =
@@ -164,12 +168,10 @@ impl MetadataState {
             history
         };
         let topics = self.topics_of(rules).into_iter();
-        Mapping {
-            routing: self.routing_with(rules, ends),
-            topics: topics
-                .map(|(id, history)| (id, Arc::new(next(history))))
-                .collect(),
-        }
+        let topics = topics
+            .map(|(id, topic)| (id, Arc::new(next(topic))))
+            .collect();
+        Mapping { routing, topics }
     }
 
     /// The existing topics that have a history, or that `rules` use.
@@ -183,4 +185,12 @@ impl MetadataState {
         let topics = names.map(|name| self.topic(name)).chain(stored).flatten();
         topics.map(|topic| (topic.id, topic)).collect()
     }
+}
+
+/// The offset in `ends` of each partition of `topic`, or else [`PENDING`].
+fn ends_of(topic: &Topic, ends: &EndOffsets) -> Vec<Offset> {
+    let end = |at| ends.get(&TopicIdPartition::new(topic.id, at)).copied();
+    (0..topic.partitions.len() as u32)
+        .map(|at| end(at).unwrap_or(PENDING))
+        .collect()
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use highwater_types::{Offset, RoutingEpoch, TopicId, TopicIdPartition};
 
-use super::{EndOffsets, Layout, Mapping, Moves, Rules};
+use super::{EndOffsets, Layout, Mapping, Moves, Rules, ends_of};
 use crate::{MetadataState, Topic};
 
 /// Beyond this many boundaries, the oldest is forgotten. Adding and deleting all rules takes half.
@@ -63,6 +63,11 @@ impl Routing {
         self.change
             .as_ref()
             .is_some_and(|(_, moves)| moves.targets.contains(topic))
+    }
+
+    /// Whether names move from partitions of the Kafka `topic`.
+    pub(super) fn is_moving_from(&self, topic: &str) -> bool {
+        (self.change.as_ref()).is_some_and(|(_, moves)| moves.sources.contains(topic))
     }
 
     /// The offset of the last boundary in each partition that has records below one.
@@ -152,13 +157,20 @@ impl MetadataState {
 
     /// The mapping after leaders that knew the routing `epoch` have reported `ends`. These complete
     /// the change in progress if none is missing, and lower the boundaries of partitions that have
-    /// lost records, which readers could never reach.
+    /// lost records, which readers could never reach. The rules that wait for an end offset start there.
     #[must_use]
     pub fn mapping_with_fenced(&self, epoch: RoutingEpoch, ends: &EndOffsets) -> Mapping {
         let mut mapping = Mapping::clone(self.mapping());
         let routing = &mut mapping.routing;
         if routing.epoch != epoch {
             return mapping;
+        }
+        for (id, history) in &mut mapping.topics {
+            if history.pending_partitions().next().is_some()
+                && let Some(topic) = self.topic_by_id(*id)
+            {
+                Arc::make_mut(history).resolve(&ends_of(topic, ends));
+            }
         }
         let needed = self.partitions_to_fence().into_iter();
         if let Some(ends) = needed

@@ -117,12 +117,15 @@ fn a_record_keeps_the_rules_that_applied_when_it_was_written() {
     create(&mut state, MESSAGES_TOPIC);
     create(&mut state, "a");
     activate(&mut state, "a/# -> a", &[10, 0]);
-    activate(&mut state, "", &[20, 0]);
+    fence(&mut state, 10);
+    // Links push to `a` until its leader knows the change.
+    activate(&mut state, "", &[15, 0]);
+    fence(&mut state, 20);
     let (a, rest) = (history(&state, "a"), history(&state, MESSAGES_TOPIC));
     let at = |history| [9, 10, 19, 20].map(|offset| rules_at(history, 0, offset));
     let (rule, none) = (Some("a/# -> a".to_owned()), Some(String::new()));
     assert_eq!(at(&a), [None, rule.clone(), rule.clone(), None]);
-    assert_eq!(at(&rest), [none.clone(), rule.clone(), rule, none]);
+    assert_eq!(at(&rest), [none.clone(), rule, none.clone(), none]);
     // A publish may reach `a` before its leader knows the change.
     let next = [0, 25].map(|from| a.next_mapped(0, Offset(from)));
     assert_eq!(next, [Some(Offset(10)), Some(Offset(25))]);
@@ -178,6 +181,7 @@ fn a_history_is_bounded_and_keeps_its_first_offset() {
     create(&mut state, "a");
     for change in 1..100 {
         activate(&mut state, &format!("{change} -> a"), &[change, 0]);
+        fence(&mut state, change);
     }
     let a = history(&state, "a");
     assert_eq!(a.versions.len(), 64);
@@ -293,8 +297,10 @@ fn a_change_needs_every_end_offset_from_its_own_epoch_and_can_be_reverted() {
     assert_eq!(state.mapping_with_fenced(before, &ends), **state.mapping());
     ends.pop_last();
     assert_eq!(
-        state.mapping_with_fenced(state.routing().epoch(), &ends),
-        **state.mapping()
+        state
+            .mapping_with_fenced(state.routing().epoch(), &ends)
+            .routing,
+        *state.routing()
     );
     activate(&mut state, "x -> a", &[]);
     assert_eq!(state.routing().previous(), None);

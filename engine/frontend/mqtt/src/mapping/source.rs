@@ -225,6 +225,12 @@ mod tests {
                     .apply(&MetadataRecord::MappingChanged { mapping })
                     .is_ok()
             );
+            let mapping = Arc::new(state.mapping_with_fenced(state.routing().epoch(), &ends));
+            assert!(
+                state
+                    .apply(&MetadataRecord::MappingChanged { mapping })
+                    .is_ok()
+            );
         }
         RecordMapper {
             history: state.topic_history(ID),
