@@ -1,6 +1,7 @@
 //! The frames of requests and responses.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol_kafka::message::guard::split_response;
@@ -92,7 +93,7 @@ fn unencodable(error: impl ToString) -> SessionError {
     SessionError::Unencodable(error.to_string())
 }
 
-/// Encodes a Produce request without tagged fields. `kafka-protocol` would copy all its records.
+/// Encodes a Produce request in which only partitions have tagged fields. `kafka-protocol` would copy all its records.
 struct ProduceWriter<'a> {
     /// The bytes after `parts`.
     out: &'a mut BytesMut,
@@ -102,11 +103,7 @@ struct ProduceWriter<'a> {
 
 impl ProduceWriter<'_> {
     fn supports(request: &ProduceRequest, version: i16) -> bool {
-        let is_untagged = |topic: &TopicProduceData| {
-            let mut partitions = topic.partition_data.iter();
-            topic.unknown_tagged_fields.is_empty()
-                && partitions.all(|partition| partition.unknown_tagged_fields.is_empty())
-        };
+        let is_untagged = |topic: &TopicProduceData| topic.unknown_tagged_fields.is_empty();
         (3..=12).contains(&version)
             && request.unknown_tagged_fields.is_empty()
             && request.topic_data.iter().all(is_untagged)
@@ -123,11 +120,11 @@ impl ProduceWriter<'_> {
             for partition in &topic.partition_data {
                 self.out.put_i32(partition.index);
                 self.records(partition.records.as_ref());
-                self.end_struct();
+                self.tags(&partition.unknown_tagged_fields);
             }
-            self.end_struct();
+            self.tags(&topic.unknown_tagged_fields);
         }
-        self.end_struct();
+        self.tags(&request.unknown_tagged_fields);
     }
 
     fn string(&mut self, text: Option<&str>) {
@@ -154,7 +151,10 @@ impl ProduceWriter<'_> {
                 .out
                 .put_int(len.map_or(-1, |len| len as i64), fixed_len);
         }
-        let mut rest = len.map_or(0, |len| len + 1);
+        self.uvarint(len.map_or(0, |len| len + 1));
+    }
+
+    fn uvarint(&mut self, mut rest: usize) {
         while rest >= 0x80 {
             self.out.put_u8(rest as u8 | 0x80);
             rest >>= 7;
@@ -162,9 +162,14 @@ impl ProduceWriter<'_> {
         self.out.put_u8(rest as u8);
     }
 
-    fn end_struct(&mut self) {
+    fn tags(&mut self, tags: &BTreeMap<i32, Bytes>) {
         if self.is_flexible {
-            self.out.put_u8(0);
+            self.uvarint(tags.len());
+            for (tag, value) in tags {
+                self.uvarint(tag.cast_unsigned() as usize);
+                self.uvarint(value.len());
+                self.out.put_slice(value);
+            }
         }
     }
 }

@@ -51,7 +51,7 @@ fn topic(
         partition.index = reader.i32()?;
         partition.records = reader.records(compact)?;
         if compact {
-            reader.skip_tags()?;
+            reader.tags(&mut partition.unknown_tagged_fields)?;
         }
         topic.partition_data.push(partition);
     }

@@ -1,5 +1,7 @@
 //! A cursor over a message that never reads past its end and never allocates.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::StrBytes;
@@ -222,6 +224,17 @@ impl<'a> Reader<'a> {
             self.skip(len)?;
         }
         Ok(count)
+    }
+
+    /// Reads all tagged fields into `tags`.
+    #[inline]
+    pub(super) fn tags(&mut self, tags: &mut BTreeMap<i32, Bytes>) -> Result<(), Malformed> {
+        for _ in 0..self.uvarint()? {
+            let (tag, len) = (self.uvarint()?.cast_signed(), self.uvarint()? as usize);
+            self.skip(len)?;
+            tags.insert(tag, self.bytes.slice(self.at - len..self.at));
+        }
+        Ok(())
     }
 }
 
