@@ -20,6 +20,8 @@ HERE = Path(__file__).resolve().parent
 SETTINGS = {
     "group.initial.rebalance.delay.ms": 300,
     "group.share.record.lock.duration.ms": 15000,
+    # The recorded Kafka has no backoff.
+    "group.share.release.backoff.ms": 0,
     "log.cleaner.backoff.ms": 300,
     "log.retention.check.interval.ms": 500,
     "log.segment.delete.delay.ms": 500,

@@ -68,7 +68,7 @@ fn a_share_group_is_configured_consumed_described_reset_and_deleted() {
     let described = Vec::from_iter(described.split_whitespace()).join(" ");
     for part in [
         "type share",
-        "START END LAG MEMBERS t 0 3 250 247 0",
+        "START END LAG MEMBERS RETRYING t 0 3 250 247 0 0",
         "share.delivery.count.limit 2",
     ] {
         assert!(described.contains(part), "{described}");

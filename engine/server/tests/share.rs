@@ -98,10 +98,30 @@ fn acknowledgements_survive_a_power_loss_and_acquisitions_do_not() {
             0
         );
         world.lose_power().await;
-        assert_eq!(
-            world.member("b").await.take().await.acquired,
-            [(1, 1, 1), (3, 3, 2), (4, 4, 1)]
-        );
+        let mut b = world.member("b").await;
+        assert_eq!(b.take().await.acquired, [(1, 1, 1), (4, 4, 1)]);
+        assert_eq!(b.take().await.acquired, [(3, 3, 2)]);
+    });
+}
+
+#[test]
+fn a_released_record_waits_longer_each_time_and_holds_up_no_other() {
+    run(async |world| {
+        world.write(1).await;
+        let mut a = world.member("a").await;
+        a.take().await;
+        for (count, seconds) in [(2, 1), (3, 2), (4, 4)] {
+            let released_at = world.runtime.mono();
+            assert_eq!(a.acknowledge(&[(0, 0, RELEASE)]).await, 0);
+            assert_eq!(a.take().await.acquired, [(0, 0, count)]);
+            assert_eq!((world.runtime.mono() - released_at).as_secs(), seconds);
+        }
+        for _ in 0..6 {
+            world.write(500).await;
+        }
+        assert_eq!(a.acknowledge(&[(0, 0, RELEASE)]).await, 0);
+        assert_eq!(a.drain().await, Vec::from_iter(1..=3_000));
+        assert_eq!(a.take().await.acquired, [(0, 0, 5)]);
     });
 }
 

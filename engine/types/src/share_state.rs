@@ -65,6 +65,21 @@ impl ShareState {
         states.any(|it| matches!(it, DeliveryState::Archiving(_)))
     }
 
+    /// The number of records that have failed and are not complete: they wait for a delivery, or are in one.
+    #[must_use]
+    pub fn retrying_count(&self) -> u64 {
+        let failed = self.ranges.iter();
+        let failed = failed.filter(|it| {
+            matches!(
+                it.state,
+                DeliveryState::Available {
+                    delivery_count: 1..
+                }
+            )
+        });
+        failed.map(|it| it.end.since(it.start)).sum()
+    }
+
     /// The number of offsets in `log_start..end` whose delivery is not complete. Source: KIP-1226.
     #[must_use]
     pub fn lag(&self, log_start: Offset, end: Offset) -> u64 {

@@ -408,8 +408,12 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "A record at the delivery count limit is archived without a dead letter."),
     ("share-group-load-drops-dead-letters", scenario!("share-groups/dead-letters"),
         "A new leader archives the records that wait for the dead-letter topic."),
+    ("share-group-load-skips-backoff", scenario!("share-groups/backoff-across-restarts"),
+        "A new leader delivers a released record at once."),
     ("share-group-renewal-ends-lock", scenario!("share-groups/lock-timeouts"),
         "The renewal of an acquisition lock succeeds, but the lock expires at once."),
+    ("share-group-skips-backoff", scenario!("share-groups/backoff-across-restarts"),
+        "A released record is delivered again at once."),
     ("share-group-skips-gaps", scenario!("share-groups/power-losses"),
         "KAFKA-18494: the records between the stored ranges of a share partition are never \
          acquired."),

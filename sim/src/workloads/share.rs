@@ -98,7 +98,7 @@ fn model_of(run: &Run, partition: TopicPartition) -> RefMut<'_, Model> {
     let plan = plan_of(run);
     RefMut::map(run.state::<ShareGroup>().partitions.borrow_mut(), |all| {
         all.entry(partition)
-            .or_insert_with(|| Model::new(plan.lock_duration, plan.delivery_limit))
+            .or_insert_with(|| Model::new(plan.lock_duration, plan.delivery_limit, plan.backoff))
     })
 }
 

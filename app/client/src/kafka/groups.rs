@@ -70,6 +70,8 @@ pub struct GroupDetail {
     pub committed: BTreeMap<(String, i32), i64>,
     /// For a share group, see [`super::ShareOffsets::lags`].
     pub share_lags: BTreeMap<(String, i32), i64>,
+    /// For a share group, see [`super::ShareOffsets::retrying`].
+    pub retrying: BTreeMap<(String, i32), u64>,
 }
 
 /// The epochs of a consumer group or a share group.
@@ -123,6 +125,7 @@ impl Client {
             members: Vec::new(),
             committed: BTreeMap::new(),
             share_lags: BTreeMap::new(),
+            retrying: BTreeMap::new(),
         };
         for group in response.groups {
             self.check(

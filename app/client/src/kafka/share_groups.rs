@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use highwater_kafka_client::session::{API_VERSIONS_MAX, api_versions_request};
+use highwater_protocol_admin::RETRYING_TAG;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -29,6 +30,8 @@ const ALTER_OFFSETS_MAX: i16 = 0;
 pub struct ShareOffsets {
     /// The offsets below which no record is delivered again.
     pub starts: BTreeMap<(String, i32), i64>,
+    /// The number of records that have failed and are not complete. Only Highwater reports it.
+    pub retrying: BTreeMap<(String, i32), u64>,
     /// The number of offsets whose delivery is not complete, where the coordinator knows it.
     pub lags: BTreeMap<(String, i32), i64>,
     /// Whether a partition is missing because of an error.
@@ -36,6 +39,13 @@ pub struct ShareOffsets {
 }
 
 impl ShareOffsets {
+    /// The number of records that have failed and are delivered again; `None` if it is unknown for a partition.
+    #[must_use]
+    pub fn retrying_total(&self) -> Option<u64> {
+        let is_known = !self.is_partial && self.retrying.len() == self.starts.len();
+        is_known.then(|| self.retrying.values().sum())
+    }
+
     /// The sum of the lags; `None` without a start offset, or if one is unknown.
     pub(super) fn lag(&self) -> Option<i64> {
         let is_known = !self.is_partial && self.lags.len() == self.starts.len();
@@ -51,6 +61,11 @@ impl ShareOffsets {
                 if found.error_code == 0 && found.start_offset >= 0 {
                     let key = (topic.topic_name.to_string(), found.partition_index);
                     offsets.starts.insert(key.clone(), found.start_offset);
+                    let count = found.unknown_tagged_fields.get(&RETRYING_TAG);
+                    let count = count.and_then(|bytes| bytes.as_array().copied());
+                    offsets
+                        .retrying
+                        .extend(count.map(|it| (key.clone(), u64::from_be_bytes(it))));
                     offsets
                         .lags
                         .extend((found.lag >= 0).then_some((key, found.lag)));
@@ -134,6 +149,7 @@ impl Client {
             members: group.members.iter().map(member).collect(),
             committed: offsets.starts,
             share_lags: offsets.lags,
+            retrying: offsets.retrying,
         }))
     }
 
@@ -199,6 +215,7 @@ fn offsets_request(groups: Vec<GroupId>) -> DescribeShareGroupOffsetsRequest {
         DescribeShareGroupOffsetsRequestGroup::default()
             .with_group_id(id)
             .with_topics(None)
+            .with_unknown_tagged_field(RETRYING_TAG, bytes::Bytes::new())
     };
     DescribeShareGroupOffsetsRequest::default().with_groups(groups.into_iter().map(group).collect())
 }

@@ -1,5 +1,9 @@
 //! The settings of share groups (KIP-932): those of the broker, and a group's overrides.
 
+use std::time::Duration;
+
+use highwater_types::ClusterLevel;
+
 use super::dead_letters::{DeadLetterConfig, DeadLetterSettings};
 use super::error::SettingError;
 use super::group_keys::{Bounded, SessionBounds};
@@ -17,6 +21,8 @@ const ISOLATION_LEVEL: &str = "share.isolation.level";
 const LOCK_DURATION: &str = "share.record.lock.duration.ms";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 const RECORD_LOCKS: &str = "share.partition.max.record.locks";
+const BACKOFF: &str = "share.release.backoff.ms";
+const BACKOFF_MAX: &str = "share.release.backoff.max.ms";
 const RENEW: &str = "share.renew.acknowledge.enable";
 const SESSION_TIMEOUT: &str = "share.session.timeout.ms";
 
@@ -45,6 +51,14 @@ pub(super) static GROUP: &[Key] = &[
     dynamic_key(LOCK_DURATION, int(1), "30000",
         "An acquired record that is not acknowledged for this long is delivered again.")
         .synonyms(&[same("group.share.record.lock.duration.ms")]),
+    dynamic_key(BACKOFF_MAX, between(0, HOUR_MS), "30000",
+        "The longest time for which a released record waits.")
+        .synonyms(&[same("group.share.release.backoff.max.ms")])
+        .level_of(|_| ClusterLevel::SITES),
+    dynamic_key(BACKOFF, between(0, HOUR_MS), "1000",
+        "How long a record that a member has released waits for its second delivery. The time doubles with each further one. With 0, it does not wait.")
+        .synonyms(&[same("group.share.release.backoff.ms")])
+        .level_of(|_| ClusterLevel::SITES),
     dynamic_key(RENEW, bool(), "true",
         "Whether members may renew the locks of acquired records."),
     dynamic_key(SESSION_TIMEOUT, int(1), "45000",
@@ -93,6 +107,10 @@ pub(super) static BROKER: &[Key] = &[
         "Default of the group setting `share.partition.max.record.locks`."),
     static_key("group.share.record.lock.duration.ms", between(1000, HOUR_MS), "30000",
         "Default of the group setting `share.record.lock.duration.ms`."),
+    static_key("group.share.release.backoff.max.ms", between(0, HOUR_MS), "30000",
+        "Default of the group setting `share.release.backoff.max.ms`."),
+    static_key("group.share.release.backoff.ms", between(0, HOUR_MS), "1000",
+        "Default of the group setting `share.release.backoff.ms`."),
     static_key("group.share.session.timeout.ms", int(1), "45000",
         "Default of the group setting `share.session.timeout.ms`."),
 ];
@@ -111,6 +129,8 @@ pub struct ShareGroupSettings {
     lock_duration: Bounded,
     delivery_count_limit: Bounded,
     record_locks: Bounded,
+    backoff_ms: u32,
+    backoff_ms_max: u32,
 }
 
 /// The effective settings of one share group.
@@ -128,6 +148,10 @@ pub struct ShareGroupConfig {
     pub delivery_count_limit: u16,
     /// `share.partition.max.record.locks`; 1 to 10,000.
     pub record_locks_max: u32,
+    /// `share.release.backoff.ms`; at most an hour.
+    pub backoff_ms: u32,
+    /// `share.release.backoff.max.ms`; at most an hour.
+    pub backoff_ms_max: u32,
     /// `share.renew.acknowledge.enable`.
     pub may_renew: bool,
     /// Whether `share.isolation.level` is `read_committed`.
@@ -138,12 +162,27 @@ pub struct ShareGroupConfig {
     pub has_dead_letter_topic: bool,
 }
 
+impl ShareGroupConfig {
+    /// How long a record waits after a member has released its delivery number `count`, which is at least 1.
+    #[must_use]
+    pub fn backoff(&self, count: u16) -> Duration {
+        let factor = 1_u32.checked_shl((count - 1).into()).unwrap_or(u32::MAX);
+        Duration::from_millis(
+            self.backoff_ms
+                .saturating_mul(factor)
+                .min(self.backoff_ms_max)
+                .into(),
+        )
+    }
+}
+
 impl ShareGroupSettings {
     /// The settings of a group that has `overrides`, which are clamped to the current bounds.
     #[must_use]
     pub fn of_group(&self, overrides: &Configs) -> ShareGroupConfig {
         let session = self.session.of_group(overrides);
         let text = |key: &str| overrides.get(key).map(String::as_str);
+        let number = |key| text(key).and_then(|value| value.parse().ok());
         let limit = self.delivery_count_limit.value(overrides);
         ShareGroupConfig {
             session_timeout_ms: session.session_timeout_ms,
@@ -152,6 +191,8 @@ impl ShareGroupSettings {
             lock_duration_ms: self.lock_duration.value(overrides),
             delivery_count_limit: u16::try_from(limit).expect("the bounds keep it small"),
             record_locks_max: self.record_locks.value(overrides),
+            backoff_ms: number(BACKOFF).unwrap_or(self.backoff_ms),
+            backoff_ms_max: number(BACKOFF_MAX).unwrap_or(self.backoff_ms_max),
             may_renew: text(RENEW) != Some("false"),
             is_read_committed: text(ISOLATION_LEVEL) == Some("read_committed"),
             offset_reset: text(OFFSET_RESET)
@@ -190,6 +231,8 @@ impl Layers<'_> {
             lock_duration: bounded(LOCK_DURATION),
             delivery_count_limit: bounded(DELIVERY_COUNT_LIMIT),
             record_locks: bounded(RECORD_LOCKS),
+            backoff_ms: count("group.share.release.backoff.ms"),
+            backoff_ms_max: count("group.share.release.backoff.max.ms"),
         }
     }
 }
@@ -240,6 +283,8 @@ mod tests {
             (LOCK_DURATION, "20000"),
             (DELIVERY_COUNT_LIMIT, "3"),
             (RECORD_LOCKS, "100"),
+            (BACKOFF, "7"),
+            (BACKOFF_MAX, "8"),
             (RENEW, "false"),
             (ISOLATION_LEVEL, "read_committed"),
             (OFFSET_RESET, "earliest"),
@@ -253,6 +298,8 @@ mod tests {
             lock_duration_ms: 20_000,
             delivery_count_limit: 3,
             record_locks_max: 100,
+            backoff_ms: 7,
+            backoff_ms_max: 8,
             may_renew: false,
             is_read_committed: true,
             offset_reset: ShareOffsetReset::Earliest,
@@ -262,11 +309,11 @@ mod tests {
     }
 
     #[test]
-    fn every_number_is_bounded_by_the_broker() {
+    fn every_number_without_a_limit_of_its_own_is_bounded_by_the_broker() {
         let settings = Layers::of_statics(&StaticSettings::default()).share_group_settings();
         for key in GROUP
             .iter()
-            .filter(|key| matches!(key.kind, Kind::Int { .. }))
+            .filter(|key| matches!(key.kind, Kind::Int { max, .. } if max > HOUR_MS))
         {
             assert!(
                 settings.check(&configs(&[(key.name, "60001")])).is_err(),

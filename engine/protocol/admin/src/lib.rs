@@ -103,6 +103,10 @@ pub const PRESENT_SALT_TAG: i32 = 0x4858;
 /// be unset, or 1 and the value that it must have. Otherwise the error is INVALID_UPDATE_VERSION.
 pub const EXPECTED_VALUE_TAG: i32 = 0x4859;
 
+/// A tagged field of DescribeShareGroupOffsets. If a requested group has it, each partition of the response that
+/// has a start offset has it too: the number of records that have failed and are not complete, as a `u64`.
+pub const RETRYING_TAG: i32 = 0x485b;
+
 /// A user property of an MQTT CONNECT. If the client id has a stored session or a will, the broker changes
 /// nothing, and responds with the reason code 0x83.
 pub const IF_UNUSED_PROPERTY: &str = "highwater.if-unused";

@@ -95,7 +95,8 @@ fn a_new_leader_continues_from_the_stored_state_and_the_deposed_one_changes_noth
         world.sleep(Duration::from_secs(10)).await;
         assert_eq!(a.fetch(0).await.error, NOT_LEADER_OR_FOLLOWER);
         let mut b = member(world, roles.follower).await;
-        assert_eq!(b.take().await.acquired, [(0, 0, 2), (2, 2, 1)]);
+        assert_eq!(b.take().await.acquired, [(2, 2, 1)]);
+        assert_eq!(b.take().await.acquired, [(0, 0, 2)]);
         world.sim_net().heal_links();
         assert_eq!(
             a.acknowledge(&[(2, 2, ACCEPT)]).await,

@@ -212,7 +212,8 @@ pub const BROKER_SETTINGS: &[SettingsRow] = &[
     (
         "group.share.assignment.interval.ms group.share.delivery.count.limit
          group.share.heartbeat.interval.ms group.share.partition.max.record.locks
-         group.share.record.lock.duration.ms group.share.session.timeout.ms",
+         group.share.record.lock.duration.ms group.share.session.timeout.ms
+         group.share.release.backoff.ms group.share.release.backoff.max.ms",
         Planned,
     ),
     (
@@ -286,7 +287,8 @@ pub const TOPIC_SETTINGS: &[SettingsRow] = &[
          local.retention.bytes
          local.retention.ms share.assignment.interval.ms share.delivery.count.limit
          share.heartbeat.interval.ms share.partition.max.record.locks
-         share.record.lock.duration.ms share.session.timeout.ms",
+         share.record.lock.duration.ms share.session.timeout.ms
+         share.release.backoff.ms share.release.backoff.max.ms",
         Not("the broker's default is drawn instead"),
     ),
 ];

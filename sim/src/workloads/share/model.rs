@@ -13,8 +13,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use super::plan::BACKOFF_FACTOR_MAX;
 use crate::exemption::Exemption;
 
+const BACKOFF: &str = "share backoff: a released record waits, twice as long after each delivery";
 const COMPLETION: &str =
     "share acknowledgements: no record is acquired after its acceptance or rejection has succeeded";
 const COUNT: &str = "share delivery count: it counts the deliveries, up to the limit";
@@ -105,6 +107,7 @@ pub(super) struct Conflict {
 #[derive(Default)]
 pub(super) struct Model {
     lock_duration: Duration,
+    backoff: Duration,
     pub delivery_limit: i16,
     /// An upper bound of the first start offset: all records from here on must be processed.
     pub first: Option<i64>,
@@ -144,9 +147,10 @@ struct Lock {
 }
 
 impl Model {
-    pub fn new(lock_duration: Duration, delivery_limit: i16) -> Self {
+    pub fn new(lock_duration: Duration, delivery_limit: i16, backoff: Duration) -> Self {
         Self {
             lock_duration,
+            backoff,
             delivery_limit,
             ..Self::default()
         }
@@ -180,7 +184,11 @@ impl Model {
     pub fn acquire(&mut self, call: &Call, offset: i64, count: i16) -> Vec<Conflict> {
         self.started_by(offset);
         let sent = call.time.start;
-        let mut conflicts = Vec::from_iter(self.below_start(offset, sent));
+        let mut conflicts = Vec::from_iter(
+            self.below_start(offset, sent)
+                .into_iter()
+                .chain(self.in_backoff(call, offset)),
+        );
         let mut conflict = |property, fact, since, is_stored| {
             conflicts.push(Conflict {
                 property,
@@ -397,6 +405,23 @@ impl Model {
         Some(Conflict {
             property: START,
             fact: format!("the start offset was at least {start}"),
+            since: time.start,
+            is_stored: true,
+        })
+    }
+
+    fn in_backoff(&self, call: &Call, offset: i64) -> Option<Conflict> {
+        let (time, count) = self.records.get(&offset)?.released.as_ref()?;
+        let factor = 2_u32
+            .saturating_pow(u32::try_from(count - 1).ok()?)
+            .min(BACKOFF_FACTOR_MAX);
+        let backoff = self.backoff * factor;
+        // A broker's clock may be fast by 0.05 %.
+        let is_early =
+            time.end <= call.time.start && call.time.end < time.start + backoff - backoff / 1_000;
+        is_early.then(|| Conflict {
+            property: BACKOFF,
+            fact: format!("delivery {count} was released for {backoff:?}"),
             since: time.start,
             is_stored: true,
         })

@@ -22,6 +22,9 @@ pub const SHARE_GROUP: &str = "queue";
 pub(super) const DEAD_LETTER_TOPIC: &str = "dlq.queue";
 pub(super) const DEAD_LETTER_PARTITIONS: i32 = 2;
 
+/// See [`ShareGroupPlan::backoff`].
+pub(super) const BACKOFF_FACTOR_MAX: u32 = 4;
+
 /// The `kind` of a member in a scenario file.
 const CLIENT: &str = "share-group-member";
 const COORDINATOR: &str = "share-group-coordinator";
@@ -70,6 +73,9 @@ pub struct ShareGroupPlan {
     /// The opposite of `share.renew.acknowledge.enable`.
     #[serde(default)]
     pub rejects_renewals: bool,
+    /// `group.share.release.backoff.ms`. The maximum is [`BACKOFF_FACTOR_MAX`] times as long.
+    #[serde(default = "ms::<0>")]
+    pub backoff: Duration,
 }
 
 /// How a member behaves until the faults end. Afterwards it accepts all records.
@@ -159,6 +165,7 @@ impl WorkloadPlan for ShareGroupPlan {
             reset_pause_max: chance(rng, 500).then(|| pick_ms(rng, 3_000, 8_000)),
             has_dead_letter_topic: false,
             rejects_renewals: false,
+            backoff: Duration::ZERO,
         };
         if plan.brokers > 1 {
             for _ in 0..pick(rng, 0, 3) {
@@ -174,6 +181,7 @@ impl WorkloadPlan for ShareGroupPlan {
             let failover = 2 * plan.timeouts.session + pick_ms(rng, 1_000, 5_000);
             group.lock_duration = Duration::from_millis(failover.as_millis().min(10_000) as u64);
         }
+        group.backoff = Duration::from_millis(one_of(rng, &[0, 50, 300, 1_000]));
         Some(group)
     }
 
@@ -211,7 +219,13 @@ impl WorkloadPlan for ShareGroupPlan {
 
     fn broker_settings(&self, _: &Plan) -> Vec<(&'static str, String)> {
         let lock_ms = self.lock_duration.as_millis() as u64;
+        let backoff_ms = self.backoff.as_millis() as u64;
         let numbers = [
+            ("group.share.release.backoff.ms", backoff_ms),
+            (
+                "group.share.release.backoff.max.ms",
+                backoff_ms * u64::from(BACKOFF_FACTOR_MAX),
+            ),
             ("group.share.assignment.interval.ms", 200),
             ("group.share.heartbeat.interval.ms", 400),
             ("group.share.session.timeout.ms", 2_000),

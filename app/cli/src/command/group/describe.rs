@@ -24,7 +24,8 @@ Examples:
   highwater group describe billing -o json | jq '.[0].lag'
 
 In a group of type consumer, TARGET is the member to which a partition is moving, or - if it stays.
-In a share group, no record below START is delivered again, and a partition can have several members.";
+In a share group, no record below START is delivered again, and a partition can have several members.
+RETRYING counts the records that have failed, and wait for their next delivery or are in it.";
 
 /// Arguments of `group describe`.
 #[derive(Args)]
@@ -79,6 +80,9 @@ struct Row {
     /// `None` also if the committed offset is past the log end, which means that the log lost
     /// records or was recreated.
     lag: Option<i64>,
+    /// In a share group, the records that have failed and are not complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retrying: Option<u64>,
     /// At most one, except in a share group.
     members: Vec<String>,
     /// The owner in the target assignment of a consumer group.
@@ -134,6 +138,7 @@ fn rows(client: &mut Client, group: &GroupDetail) -> Result<Vec<Row>, Failure> {
         committed: group.committed.get(&key).copied(),
         end: ends.get(&key).copied(),
         lag: lag(&key),
+        retrying: group.retrying.get(&key).copied(),
         members: owners.get(&key).cloned().unwrap_or_default(),
         target: targets.get(&key).cloned(),
         topic: key.0,
@@ -224,7 +229,15 @@ fn to_text(
 
 fn partition_table(rows: &[Row], group_type: GroupType) -> String {
     let mut header = match group_type {
-        GroupType::Share => vec!["topic", "partition", "start", "end", "lag", "members"],
+        GroupType::Share => vec![
+            "topic",
+            "partition",
+            "start",
+            "end",
+            "lag",
+            "members",
+            "retrying",
+        ],
         _ => vec!["topic", "partition", "committed", "end", "lag", "member"],
     };
     header.extend((group_type == GroupType::Consumer).then_some("target"));
@@ -243,7 +256,10 @@ fn partition_table(rows: &[Row], group_type: GroupType) -> String {
                 GroupType::Share => row.members.len().to_string(),
                 _ => row.members.last().map_or("-", String::as_str).to_owned(),
             },
-            target.unwrap_or("-").to_owned(),
+            match group_type {
+                GroupType::Share => shown(row.retrying.map(u64::cast_signed)),
+                _ => target.unwrap_or("-").to_owned(),
+            },
         ];
         cells.truncate(header.len());
         cells

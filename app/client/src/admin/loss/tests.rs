@@ -51,6 +51,7 @@ const HARMLESS: &str = "
     share.assignment.interval.ms share.auto.offset.reset share.delivery.count.limit
     share.heartbeat.interval.ms share.isolation.level share.partition.max.record.locks
     share.record.lock.duration.ms share.renew.acknowledge.enable share.session.timeout.ms
+    share.release.backoff.max.ms share.release.backoff.ms
     socket.request.max.bytes transaction.max.timeout.ms
     transaction.state.log.replication.factor transactional.id.expiration.ms";
 

@@ -6,6 +6,7 @@ import { UNKNOWN, count, difference, duration, plural, ranges } from "../format.
 import { choice, link, param, recordLink } from "../router.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
+import { adminQuery } from "../ui/list.js";
 import { sortedTable } from "../ui/table.js";
 import {
   chip,
@@ -199,6 +200,7 @@ function loadedGroup(group) {
         note: isShare(group) ? "Records not processed" : "Records not committed",
       },
       { label: "Time lag", value: duration(group.lag_seconds), note: "Age of the oldest of them" },
+      ...(isShare(group) ? [retrying(group)] : []),
       {
         label: "Members",
         value: count(group.members.length),
@@ -220,6 +222,14 @@ function loadedGroup(group) {
     tabs([tabOf("offsets", "Offsets"), tabOf("members", "Members")]),
     h("section.card", { key: tab }, tab === "offsets" ? offsets(group) : members(group)),
   ];
+}
+
+function retrying({ group }) {
+  return {
+    label: "Retrying",
+    value: count(adminQuery("groups/retrying", { name: group }).data?.retrying),
+    note: "Failed records that wait for a delivery, or are in one",
+  };
 }
 
 function offsets(group) {

@@ -35,6 +35,14 @@ struct PlannedOffset {
     high_watermark: Option<i64>,
 }
 
+/// The jobs of a share group that have failed, and are delivered again.
+pub(super) fn retrying(client: &mut Client, input: Named) -> Outcome {
+    respond_with_field(
+        "retrying",
+        client.share_offsets(&input.name)?.retrying_total(),
+    )
+}
+
 pub(super) fn plan_reset(client: &mut Client, input: PlanReset) -> Outcome {
     let to = match (input.to.as_str(), input.value) {
         ("start", None) => StartPosition::Named(OffsetSpec::Start),

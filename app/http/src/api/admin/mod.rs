@@ -54,6 +54,7 @@ pub(crate) fn routes() -> Router<AppState> {
         ("topics/alter", change(topics::alter)),
         ("topics/delete", change(topics::delete)),
         ("groups/reset-plan", read(groups::plan_reset)),
+        ("groups/retrying", read(groups::retrying)),
         ("groups/reset", change(groups::reset)),
         ("groups/delete", change(groups::delete)),
         ("clients", read(clients::list)),

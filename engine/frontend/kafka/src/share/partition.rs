@@ -1,6 +1,7 @@
 //! Decides which records of one partition the members of a share group get. Pure.
 
 mod archiving;
+mod backoff;
 #[cfg(test)]
 mod tests;
 
@@ -14,7 +15,7 @@ use highwater_types::{
 
 use super::ShareTotals;
 use super::acknowledgement::{AcknowledgeError, AcknowledgeType, Acknowledgements};
-use super::spans::RecordState::{self, Archiving, Available, Complete, Releasing};
+use super::spans::RecordState::{self, Archiving, Available, Complete, Releasing, Waiting};
 use super::spans::{NEW, Owner, Span, Spans, count_of};
 
 /// By how many records `share.partition.max.record.locks` may be exceeded to complete a batch.
@@ -62,6 +63,7 @@ pub(crate) struct Acquired {
 ///      ^                     | release, lock timeout       ^
 ///      +--write is durable-- Releasing   (or, at the delivery limit)
 /// ```
+/// A record that its member has released is `Waiting` for its backoff before it is available.
 /// With a dead-letter topic, a rejection and the delivery limit lead to `Archiving` first.
 /// A change is never rolled back: if its write fails, the whole value is discarded.
 #[derive(Debug)]
@@ -132,8 +134,10 @@ impl SharePartition {
             _ => None,
         });
         again.or_else(|| {
-            let in_flight = self.spans.end().since(self.spans.start());
-            let room = self.locks_max().saturating_sub(in_flight);
+            let window = self.window();
+            let room = window
+                .locks_max
+                .saturating_sub(self.spans.end().since(window.start));
             (room > 0).then_some((self.spans.end(), room))
         })
     }
@@ -149,7 +153,8 @@ impl SharePartition {
     ) -> Vec<Acquired> {
         let deadline = now + self.lock_duration();
         let (mut changes, mut acquired) = (Vec::new(), Vec::<Acquired>::new());
-        let (mut start, mut taken, mut last_batch) = (self.spans.start(), 0, None);
+        let window = self.window();
+        let (mut start, mut taken, mut last_batch) = (window.start, 0, None);
         for (offsets, count, batch) in available(&self.spans, read) {
             if batch.is_none() {
                 if offsets.start == start {
@@ -160,22 +165,19 @@ impl SharePartition {
                 continue;
             }
             let is_new = offsets.start >= self.spans.end();
-            let room = |limit: u64| {
+            let room = |excess: u64| {
                 if is_new {
-                    limit.saturating_sub(offsets.start.since(start))
+                    (window.locks_max + excess).saturating_sub(offsets.start.since(start))
                 } else {
-                    limit
+                    self.locks_max() + excess
                 }
             };
-            let mut wanted = limits
-                .records_max
-                .saturating_sub(taken)
-                .min(room(self.locks_max()));
+            let mut wanted = limits.records_max.saturating_sub(taken).min(room(0));
             let is_alone = self.is_delivered_alone(count);
             if is_alone {
                 wanted = wanted.min(u64::from(taken == 0));
             } else if !limits.is_strict && (wanted > 0 || batch == last_batch) {
-                wanted = room(self.locks_max() + OVERSHOOT_MAX);
+                wanted = room(OVERSHOOT_MAX);
             }
             if wanted == 0 {
                 break;
@@ -257,7 +259,11 @@ impl SharePartition {
                     &mut self.totals.rejected,
                 ),
                 AcknowledgeType::Release => {
-                    (self.release(&offsets, count), &mut self.totals.released)
+                    let backoff_end = self.backoff_end(count, now);
+                    (
+                        self.release(&offsets, count, backoff_end),
+                        &mut self.totals.released,
+                    )
                 }
                 AcknowledgeType::Renew => (
                     RecordState::Acquired {
@@ -289,10 +295,13 @@ impl SharePartition {
         count > 0
     }
 
-    /// When the next lock times out.
+    /// When the next lock times out, or the next backoff ends.
     pub(super) fn next_deadline(&self) -> Option<Duration> {
         let deadlines = self.spans.iter().filter_map(|(_, state)| match state {
-            RecordState::Acquired { deadline, .. } => Some(deadline),
+            RecordState::Acquired { deadline, .. }
+            | Waiting {
+                until: deadline, ..
+            } => Some(deadline),
             _ => None,
         });
         deadlines.min()
@@ -324,9 +333,11 @@ impl SharePartition {
                 RecordState::Acquired { count, .. } => DeliveryState::Available {
                     delivery_count: count - 1,
                 },
-                Available { count } | Releasing { count, .. } => DeliveryState::Available {
-                    delivery_count: count,
-                },
+                Available { count } | Releasing { count, .. } | Waiting { count, .. } => {
+                    DeliveryState::Available {
+                        delivery_count: count,
+                    }
+                }
                 Archiving { failure, .. } => DeliveryState::Archiving(failure),
                 Complete => DeliveryState::Complete,
             };
@@ -353,9 +364,14 @@ impl SharePartition {
             .spans
             .iter()
             .filter_map(|(offsets, state)| match state {
-                Releasing { count, sequence } if sequence == self.sequence => {
-                    Some((offsets, Available { count }))
-                }
+                Releasing {
+                    count,
+                    sequence,
+                    backoff_end,
+                } if sequence == self.sequence => Some((
+                    offsets,
+                    backoff_end.map_or(Available { count }, |until| Waiting { count, until }),
+                )),
                 Archiving { failure, sequence } if sequence == Some(self.sequence) => {
                     let sequence = None;
                     Some((offsets, Archiving { failure, sequence }))
@@ -375,7 +391,7 @@ impl SharePartition {
         Duration::from_millis(self.config.lock_duration_ms.into())
     }
 
-    /// As in Kafka, it limits all offsets from the start offset on, including complete ones.
+    /// As in Kafka, it limits all offsets of the window, including complete ones.
     fn locks_max(&self) -> u64 {
         self.config.record_locks_max.min(LOCKS_MAX).into()
     }
@@ -403,19 +419,25 @@ impl SharePartition {
         );
         let changes = Vec::from_iter(
             held.iter()
-                .map(|(offsets, count)| (offsets.clone(), self.release(offsets, *count))),
+                .map(|(offsets, count)| (offsets.clone(), self.release(offsets, *count, None))),
         );
         self.apply(changes);
         held.iter().map(|it| count_of(&it.0)).sum()
     }
 
     /// Returns the state of `offsets` after their delivery number `count` has failed.
-    fn release(&mut self, offsets: &Range<Offset>, count: u16) -> RecordState {
+    fn release(
+        &mut self,
+        offsets: &Range<Offset>,
+        count: u16,
+        backoff_end: Option<Duration>,
+    ) -> RecordState {
         self.is_dirty = true;
         if count < self.config.delivery_count_limit {
             return Releasing {
                 count,
                 sequence: self.sequence + 1,
+                backoff_end,
             };
         }
         self.totals.delivery_limit_reached += count_of(offsets);

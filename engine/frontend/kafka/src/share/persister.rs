@@ -132,6 +132,7 @@ impl Persister {
             self.write_or_verify(load, Some(write)).await?;
         }
         self.runtime().mark("share-group.loaded");
+        machine.restart_backoffs(self.runtime().mono());
         cached.install(machine, (sent_at, self.runtime().mono()));
         Ok(load)
     }
@@ -191,6 +192,7 @@ impl Persister {
             let config = ShareManager::config(&self.frontend.broker, &cached.group);
             let Some((write, archived, len, pause)) = cached.update(|it| {
                 it.config = config;
+                it.end_backoffs(now);
                 if it.expire_locks(now) {
                     runtime.mark("share-group.lock-timeout");
                 }

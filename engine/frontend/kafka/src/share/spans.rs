@@ -20,10 +20,16 @@ pub(super) enum RecordState {
         owner: Owner,
         deadline: Duration,
     },
-    /// Available once the write with `sequence` is durable.
+    /// Once the write with `sequence` is durable, it is available or has the `backoff_end`.
     Releasing {
         count: u16,
         sequence: u64,
+        backoff_end: Option<Duration>,
+    },
+    /// Available from the time `until` on.
+    Waiting {
+        count: u16,
+        until: Duration,
     },
     /// Waits for the write with `sequence`, if any, and then for the dead-letter topic.
     Archiving {

@@ -20,7 +20,7 @@ fn call(session: u64, sent: u64) -> Call {
 
 /// Session 1 has acquired offset 7. Its lock ends between 10 s and 11 s.
 fn acquired() -> Model {
-    let mut model = Model::new(at(10), 5);
+    let mut model = Model::new(at(10), 5, Duration::ZERO);
     assert!(model.acquire(&call(1, 0), 7, 1).is_empty());
     model
 }

@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use highwater_broker::Broker;
 use highwater_broker::access::Router;
 use highwater_coordinator::groups::GroupError;
 use highwater_metadata::MetadataState;
 use highwater_metadata::acl::{Operation, ResourceType};
+use highwater_protocol_admin::RETRYING_TAG;
 use highwater_protocol_kafka::message::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as RequestedGroup,
     DescribeShareGroupOffsetsRequestTopic as RequestedTopic,
@@ -91,7 +93,13 @@ async fn describe_group(
                         logs.get(&key)
                             .map_or(-1, |it| state.lag(it.offset, it.end).cast_signed()),
                     );
-                stored.insert(key, partition);
+                let count = Bytes::copy_from_slice(&state.retrying_count().to_be_bytes());
+                let wants_count = request.unknown_tagged_fields.contains_key(&RETRYING_TAG);
+                let tags = wants_count
+                    .then_some((RETRYING_TAG, count))
+                    .into_iter()
+                    .collect();
+                stored.insert(key, partition.with_unknown_tagged_fields(tags));
             }
         });
         read.map_err(unavailable)?;

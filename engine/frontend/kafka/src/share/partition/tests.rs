@@ -11,6 +11,8 @@ const CONFIG: ShareGroupConfig = ShareGroupConfig {
     lock_duration_ms: 30_000,
     delivery_count_limit: 3,
     record_locks_max: 20,
+    backoff_ms: 0,
+    backoff_ms_max: 0,
     may_renew: true,
     is_read_committed: false,
     offset_reset: ShareOffsetReset::Earliest,
@@ -63,6 +65,58 @@ fn write(it: &mut SharePartition) -> ShareState {
 #[test]
 fn max_records_and_the_batch_size_are_rounded_up_to_whole_batches() {
     assert_eq!(take(&mut empty(), 4, 13), [(0, 12, 1), (12, 16, 1)]);
+}
+
+fn with_backoff() -> SharePartition {
+    let config = ShareGroupConfig {
+        backoff_ms: 1_000,
+        backoff_ms_max: 3_000,
+        delivery_count_limit: 9,
+        ..CONFIG
+    };
+    SharePartition::new(config, EPOCH, Offset(0))
+}
+
+#[test]
+fn a_released_record_waits_twice_as_long_each_time_up_to_the_maximum() {
+    let mut it = with_backoff();
+    for (count, seconds) in [(1, 1), (2, 2), (3, 3), (4, 3)] {
+        assert_eq!(take(&mut it, 1, 1), [(0, 1, count)]);
+        ack(&mut it, 0, 0, RELEASE);
+        write(&mut it);
+        let end = Duration::from_secs(seconds);
+        it.end_backoffs(end - Duration::from_millis(1));
+        assert_eq!(
+            (it.next_read().unwrap().0, it.next_deadline()),
+            (Offset(1), Some(end))
+        );
+        it.end_backoffs(end);
+    }
+}
+
+#[test]
+fn a_waiting_record_holds_up_no_others_and_waits_again_after_a_load() {
+    let mut it = with_backoff();
+    take(&mut it, 1, 1);
+    ack(&mut it, 0, 0, RELEASE);
+    for start in (1..91).step_by(10) {
+        assert_eq!(take(&mut it, 1, 10), [(start, start + 10, 1)]);
+        ack(&mut it, start as i64, start as i64 + 9, ACCEPT);
+    }
+    let mut loaded = SharePartition::load(it.config, EPOCH, &write(&mut it), Offset::MAX);
+    loaded.restart_backoffs(Duration::from_secs(5));
+    assert_eq!(take(&mut loaded, 1, 1), [(91, 92, 1)]);
+    loaded.end_backoffs(Duration::from_secs(6));
+    assert_eq!(take(&mut loaded, 1, 1), [(0, 1, 2)]);
+}
+
+#[test]
+fn new_records_wait_once_the_stored_state_could_not_hold_more_failed_ones() {
+    let mut it = with_backoff();
+    while let [(start, end, _)] = take(&mut it, 100, 1)[..] {
+        ack(&mut it, start as i64, end as i64 - 1, RELEASE);
+    }
+    assert_eq!(it.spans.end(), Offset(5_000));
 }
 
 #[test]
