@@ -256,7 +256,7 @@ def test_a_change_through_any_broker_is_audited_once_as_http(tab, brokers):
 
 def test_every_operation_needs_a_login_and_an_acl(tab, brokers):
     acl = {"permission": "allow", "user": "mallory", "operation": "all", "resource": "cluster", "host": "*"}
-    reads = ["clients", "users", "acls", "quotas", "rules", "bridges", "links", "groups/reset-plan?group=g&topic=events&to=end"]
+    reads = ["clients", "users", "acls", "quotas", "rules", "bridges", "links", "sites", "groups/reset-plan?group=g&topic=events&to=end"]
     mallory = basic("mallory", "mallory")
     assert brokers.api("history", headers=mallory) == (200, {"samples": []})
 

@@ -166,6 +166,17 @@ def check_link(nodes, addresses, binary, prometheus):
     return check_exposition(addresses.values())
 
 
+def check_site(nodes, addresses, launcher, prometheus):
+    """A site with a command that waits. Returns the metrics' types with it."""
+    site = launcher.cluster(1, listeners=("kafka", "mqtt"), faults=True).start()
+    run(launcher.binary, "link", "add", "hq", "--to", nodes.bootstrap, "--topics", "mqtt.messages", "--down", "cmd/#", "-b", site.bootstrap)
+    until("the site reports", lambda: prometheus.query("highwater_site_lag_records == 0"))
+    site.kill()
+    run(launcher.binary, "pub", "cmd/valve", "open", "--mqtt", nodes.brokers[1].addresses["mqtt"])
+    until("the command waits", lambda: prometheus.query("highwater_site_backlog_commands == 1"))
+    return check_exposition(addresses.values())
+
+
 def check_backups(nodes, addresses, launcher, prometheus):
     """A schedule alerts until it has a store. Returns the metrics' types with a backup and a tiered topic."""
     def is_alerting(name="BackupTooOld"):
@@ -216,6 +227,7 @@ def test_prometheus_sees_the_load_and_alerts_on_an_outage(launcher):
     check_paused_peer(nodes, addresses)
     types |= check_bridge(nodes, addresses, launcher.binary, prometheus)
     types |= check_link(nodes, addresses, launcher.binary, prometheus)
+    types |= check_site(nodes, addresses, launcher, prometheus)
     check_documentation(types)
     check_queries(prometheus, json.loads(run(launcher.binary, "generate", "dashboard")), rules)
     loaded = prometheus.api("rules")["groups"][0]["rules"]

@@ -152,6 +152,22 @@ fn a_file_is_applied_once_and_dumped_without_its_secrets() {
 }
 
 #[test]
+fn the_user_of_a_link_replaces_its_placeholder_also_if_the_login_is_kept() {
+    let site = Site::start();
+    let file = "[links.hq]\nto = '127.0.0.1:1'\ntopics = 't'\ndown = 'cmd/%u/#'\n";
+    assert_eq!(site.apply(file, &[]).0, 2);
+    site.applied(
+        &format!("{file}client-config = {{ file = 'hq.properties' }}"),
+        &[],
+    );
+    assert!(site.dump().contains("cmd/site/#"));
+    assert_eq!(
+        site.applied(&format!("{file}client-config = {{}}"), &[]),
+        "no differences\n"
+    );
+}
+
+#[test]
 fn only_the_differences_are_shown_and_changed_also_of_secrets() {
     let site = Site::start();
     site.applied(FILE, &[]);

@@ -39,6 +39,7 @@
 //! | 5 | `replicas::logs` | opens, creates, checkpoints and deletes logs |
 //! | 5 | `replicas::leadership` | the leadership lease, resigned leader epochs |
 //! | 5 | `replicas::jobs` | the runner of all jobs on partitions; the log cleaner and the packer |
+//! | 5 | `clients::switched` | a connection that one front end passes to another |
 //! | 4 | `clients::connections` | accepts, lists and closes client connections |
 //! | 3 | `clients::quotas` | client quotas, connection limits by address |
 //! | 2 | `clients::accepted` | the TLS handshake of a client connection |
@@ -94,6 +95,7 @@ pub use clients::connections::{
 pub use clients::quotas::{
     ClientQuotas, QuotaClient, Rate, StateQuota, Throttle, TokenBucket, WritePriority,
 };
+pub use clients::switched::{ServeSwitched, Switched};
 pub use control::controller::leader_transfer::TransferParticipant;
 pub use control::controller::quorum_change::{
     QuorumChangeError, change_quorum, demote_second_voter,

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use highwater_types::{
-    BatchDigest, LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkOAuth,
-    LinkProgress, LinkSasl, LinkTls, LossTally, MissedOffsets, MqttLosses, NamePatterns, Offset,
-    Omission, ProducerBatches, ProducerIdAndEpoch, PullProgress, PullStop, PushProgress,
-    ReaderLosses, Secret, SourceEpoch, StateKind, StoredProgress,
+    BatchDigest, EarlierPlacement, LeaderEpoch, Link, LinkDefinition, LinkDirection, LinkId,
+    LinkLogin, LinkOAuth, LinkProgress, LinkSasl, LinkTls, LossTally, MissedOffsets, MqttLosses,
+    NamePatterns, Offset, Omission, PlacementRules, ProducerBatches, ProducerIdAndEpoch,
+    PullProgress, PullStop, PushProgress, ReaderLosses, RoutingEpoch, Secret, Site, SiteKey,
+    SiteReport, SourceEpoch, StateKind, StoredProgress,
 };
 
 use crate::{BadReason, Field, Input, Output, converted, fields, tagged};
@@ -52,7 +53,8 @@ fields!(LinkDefinition {
     login: LinkLogin,
 });
 
-/// Cluster level 3 adds the tag 3, for a push link that drops its oldest records.
+/// Cluster level 3 adds the tag 3, for a push link that drops its oldest records, and the tags 5 and 7: 1 and
+/// 3 with the filters of `--down`.
 impl Field for LinkDirection {
     const LEN_MIN: usize = 1;
 
@@ -62,10 +64,14 @@ impl Field for LinkDirection {
                 prefix,
                 codec,
                 drops_oldest,
+                down,
             } => {
-                (if *drops_oldest { 3_u8 } else { 1 }).put(out);
+                (1 | u8::from(*drops_oldest) << 1 | u8::from(!down.is_empty()) << 2).put(out);
                 prefix.put(out);
                 codec.put(out);
+                if !down.is_empty() {
+                    down.put(out);
+                }
             }
             Self::Pull {
                 groups,
@@ -81,11 +87,21 @@ impl Field for LinkDirection {
 
     fn take(input: &mut Input) -> Result<Self, BadReason> {
         match u8::take(input)? {
-            tag @ (1 | 3) => Ok(Self::Push {
-                prefix: Field::take(input)?,
-                codec: Field::take(input)?,
-                drops_oldest: tag == 3,
-            }),
+            tag @ (1 | 3 | 5 | 7) => {
+                let (prefix, codec) = Field::take(input)?;
+                let down: Vec<String> = match tag & 4 {
+                    0 => Vec::new(),
+                    _ => Field::take(input)?,
+                };
+                let is_canonical = down.is_empty() == (tag & 4 == 0);
+                let push = Self::Push {
+                    prefix,
+                    codec,
+                    drops_oldest: tag & 2 != 0,
+                    down,
+                };
+                is_canonical.then_some(push).ok_or(BadReason::Tag(tag))
+            }
             2 => Ok(Self::Pull {
                 groups: Field::take(input)?,
                 follows_settings: Field::take(input)?,
@@ -166,15 +182,23 @@ fields!(StoredProgress {
     progress: LinkProgress,
 });
 
-/// Cluster level 3 adds the tag 3, for the progress of a pull link with two more fields.
+/// Cluster level 3 adds the tags 3 and 4, for the progress of a pull and a push link with two more fields.
 impl Field for LinkProgress {
     const LEN_MIN: usize = 1;
 
     fn put(&self, out: &mut Output) {
         match self {
             Self::Push(push) => {
-                1_u8.put(out);
-                push.put(out);
+                (if push.needs_level_3() { 4_u8 } else { 1 }).put(out);
+                (push.position, push.last_epoch).put(out);
+                push.acknowledged.put(out);
+                push.unacknowledged.put(out);
+                push.remote_partition_count.put(out);
+                (push.missed_count, push.skipped_count).put(out);
+                if push.needs_level_3() {
+                    push.rules.put(out);
+                    push.earlier.put(out);
+                }
             }
             Self::Pull(pull) => {
                 (if pull.needs_level_3() { 3_u8 } else { 2 }).put(out);
@@ -191,7 +215,23 @@ impl Field for LinkProgress {
 
     fn take(input: &mut Input) -> Result<Self, BadReason> {
         match u8::take(input)? {
-            1 => Field::take(input).map(Self::Push),
+            tag @ (1 | 4) => {
+                let mut push = PushProgress {
+                    position: Field::take(input)?,
+                    last_epoch: Field::take(input)?,
+                    acknowledged: Field::take(input)?,
+                    unacknowledged: Field::take(input)?,
+                    remote_partition_count: Field::take(input)?,
+                    missed_count: Field::take(input)?,
+                    skipped_count: Field::take(input)?,
+                    ..PushProgress::default()
+                };
+                if tag == 4 {
+                    (push.rules, push.earlier) = Field::take(input)?;
+                }
+                let is_canonical = push.needs_level_3() == (tag == 4);
+                (is_canonical.then_some(Self::Push(push))).ok_or(BadReason::Tag(tag))
+            }
             tag @ (2 | 3) => {
                 let mut pull = PullProgress {
                     source_epochs: Field::take(input)?,
@@ -212,14 +252,37 @@ impl Field for LinkProgress {
     }
 }
 
-fields!(PushProgress {
-    position: Offset,
-    last_epoch: Option<LeaderEpoch>,
-    acknowledged: BTreeMap<u32, Offset>,
-    unacknowledged: BTreeMap<u32, ProducerBatches>,
+fields!(PlacementRules {
+    text: String,
+    routing_epoch: Option<RoutingEpoch>,
+    topics: Vec<(String, u32)>,
+});
+
+fields!(EarlierPlacement {
+    rules: Option<PlacementRules>,
     remote_partition_count: u32,
-    missed_count: u64,
-    skipped_count: u64,
+    acknowledged: BTreeMap<u32, Offset>,
+});
+
+fields!(SiteKey {
+    user: String,
+    link: LinkId,
+});
+
+fields!(SiteReport {
+    cluster_id: String,
+    link_name: String,
+    version: String,
+    takes_commands: bool,
+    is_blocked: bool,
+    lag_records: Option<u64>,
+    lag_ms: u64,
+});
+
+fields!(Site {
+    report: SiteReport,
+    address: String,
+    contact_ms: i64,
 });
 
 fields!(ProducerBatches {

@@ -12,6 +12,7 @@
 
 mod change_log;
 mod context;
+mod down;
 mod lag;
 mod links;
 mod mirror;
@@ -20,9 +21,11 @@ mod pull;
 mod push;
 mod remote;
 mod requests;
+mod sites;
 mod status;
 mod uncopied;
 
 pub use highwater_kafka_client::{Dialer, TokenError};
 pub use links::Links;
+pub use sites::Sites;
 pub use uncopied::{Uncopied, missed_offsets};

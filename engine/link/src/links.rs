@@ -14,7 +14,7 @@ use highwater_types::{LeaderEpoch, Link, LinkId, MemoryKind, TopicIdPartition};
 
 use crate::change_log::log_changes;
 use crate::context::LinkContext;
-use crate::{mirror, pull, push};
+use crate::{Sites, mirror, pull, push};
 
 /// How long a shutdown waits for push links to get their acknowledgements and store their progress.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,6 +24,7 @@ pub struct Links {
     pub(crate) broker: Arc<Broker>,
     pub(crate) dialer: Lock<Arc<dyn Dialer>>,
     pub(crate) memory: Gauge,
+    pub(crate) sites: Arc<Sites>,
     running: Lock<BTreeMap<LinkId, Arc<LinkContext>>>,
     /// Notified when a link leaves `running`.
     ended: Notify,
@@ -38,6 +39,7 @@ impl Links {
             broker: Arc::clone(broker),
             dialer: Lock::new(Arc::new(broker.runtime().net().clone())),
             memory: broker.limit_monitor().memory().gauge(MemoryKind::Links),
+            sites: Sites::new(broker),
             running: Lock::default(),
             ended: Notify::default(),
             is_started: AtomicBool::new(false),
@@ -70,6 +72,12 @@ impl Links {
             let ended = self.ended.wait_until(|| self.running.lock().is_empty());
             timeout(self.broker.runtime(), DRAIN_TIMEOUT, ended).await;
         })
+    }
+
+    /// The sites that push to this cluster.
+    #[must_use]
+    pub fn sites(&self) -> &Sites {
+        &self.sites
     }
 
     /// The status of each link on this broker.
@@ -127,7 +135,7 @@ impl Links {
         let is_push = link.definition.is_push();
         self.broker.runtime().spawn("link", async move {
             if is_push {
-                push::run(&own).await;
+                futures_util::future::join(push::run(&own), push::report::run(&this, &own)).await;
             } else {
                 futures_util::future::join(pull::run(&own), mirror::run(&own)).await;
             }

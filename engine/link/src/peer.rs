@@ -4,7 +4,7 @@ use highwater_protocol_admin::links::{
     AddLink, BrokerLinkStatus, PromoteLink, Promotion, SkipLinkRecord,
 };
 use highwater_protocol_peer::{encoded, message};
-use highwater_types::{Link, LinkId, Offset, StoredProgress, TopicIdPartition};
+use highwater_types::{Link, LinkId, Offset, Site, SiteKey, StoredProgress, TopicIdPartition};
 
 message! {
     /// Asks the controller to store a link.
@@ -47,6 +47,15 @@ message! {
 
     /// [`highwater_protocol_admin::links::SkipLinkRecords`], for the leader of the partition. From level 3 on.
     key 507, version 1: SkipAllAtLeader(pub SkipLinkRecord) -> ();
+
+    /// Asks the controller to store the reports of sites. The response is a metadata index at which the
+    /// outcome is visible. From level 3 on.
+    key 508, version 1: ChangeSites {
+        /// Each site with its report, or with `None` to forget it.
+        pub reports: Vec<(SiteKey, Option<Site>)>,
+        /// Whether an unknown site is left out.
+        pub only_known: bool,
+    } -> u64;
 }
 
 message! {

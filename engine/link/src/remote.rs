@@ -4,10 +4,13 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use highwater_broker::Broker;
-use highwater_kafka_client::{Client, ClientError, ClientOptions, Cluster, Dialer};
+use highwater_kafka_client::{Client, ClientError, ClientOptions, Cluster, Connection, Dialer};
 use highwater_metadata::links::LinkError;
-use highwater_protocol_admin::links::PAUSED;
+use highwater_protocol_admin::links::{OTHER_DESTINATION, PAUSED};
+use highwater_protocol_admin::{decode_response, encode_request};
+use highwater_protocol_peer::{PeerRejection, Request, Response};
 use highwater_runtime::Gauge;
 use highwater_types::{Link, LinkDefinition};
 
@@ -23,7 +26,7 @@ pub(crate) enum RemoteError {
     Link(#[from] LinkError),
     #[error(
         "the link sends to the cluster {expected}, but its address now leads to the cluster {found}. \
-         To accept that, repeat `highwater link add` with --replace"
+         {OTHER_DESTINATION}"
     )]
     OtherDestination { expected: String, found: String },
     #[error("the id of the other cluster is not stored yet, which needs this cluster's controller")]
@@ -145,15 +148,28 @@ pub(crate) fn new_client(
     let options = ClientOptions {
         bootstrap: definition.bootstrap.clone(),
         login: definition.login.clone(),
-        client_id: client_id(definition),
+        client_id: definition.client_id(),
         memory: memory.clone(),
     };
     Client::new(broker.runtime(), dialer, options)
 }
 
-/// The client id that the other cluster sees.
-pub(crate) fn client_id(definition: &LinkDefinition) -> String {
-    format!("highwater-link-{}", definition.name)
+/// Sends a request that only Highwater serves. Any other broker is not asked, because it would close the
+/// connection.
+pub(crate) async fn call_admin<R: Request>(
+    connection: &Connection,
+    request: &R,
+) -> Result<Response<R>, ClientError> {
+    if !connection.is_highwater() {
+        return Ok(Err(PeerRejection::Unsupported));
+    }
+    let body = connection.call_encoded(|id| encode_request(request, id.cast_unsigned()));
+    Ok(response_of::<R>(body.await?))
+}
+
+/// Decodes the `body` of a response to such a request.
+pub(crate) fn response_of<R: Request>(body: Bytes) -> Response<R> {
+    decode_response::<R>(body).unwrap_or_else(|error| Err(PeerRejection::impossible(error)))
 }
 
 /// The id under which `cluster` is stored. Some implementations of the protocol report none.

@@ -42,7 +42,19 @@ impl Links {
                 .await
         });
         handlers.add(self, async |this, _, request: DescribeLinks| {
-            this.describe(request).await
+            let mut links = match &request.name {
+                Some(name) => vec![this.named(name)?],
+                None => this
+                    .broker
+                    .metadata()
+                    .state()
+                    .links()
+                    .iter()
+                    .cloned()
+                    .collect(),
+            };
+            links.sort_by(|link, other| link.definition.name.cmp(&other.definition.name));
+            Ok(this.describe(&links).await)
         });
         handlers.add(self, async |this, _, request: PromoteLink| {
             this.call_controller(PromoteAtController(request)).await
@@ -64,6 +76,7 @@ impl Links {
                 .await
         });
         self.add_peer_handlers(handlers);
+        self.sites.add_handlers(handlers);
     }
 
     fn add_peer_handlers(self: &Arc<Self>, handlers: &mut Handlers) {
@@ -165,10 +178,14 @@ impl Links {
         };
         let probe = timeout(self.broker.runtime(), PROBE_TIMEOUT, async {
             let cluster = client.metadata(Some(&[]), false).await?;
-            check_versions(&client.any_connection().await?).map(|()| cluster)
+            let connection = client.any_connection().await?;
+            check_versions(&connection).map(|()| (cluster, connection.is_highwater()))
         });
         let (remote_cluster_id, failure) = match probe.await {
-            Some(Ok(cluster)) => (Some(remote::cluster_id(&cluster)), None),
+            Some(Ok((_, false))) if !request.definition.down().is_empty() => {
+                return Err(PeerRejection::impossible(crate::down::NEEDS_HIGHWATER));
+            }
+            Some(Ok((cluster, _))) => (Some(remote::cluster_id(&cluster)), None),
             Some(Err(error)) if error.is_transient() => (None, Some(error.to_string())),
             Some(Err(error)) => return Err(PeerRejection::impossible(error)),
             None => (
@@ -184,7 +201,8 @@ impl Links {
         Ok(LinkAdded { failure })
     }
 
-    async fn describe(&self, request: DescribeLinks) -> Response<DescribeLinks> {
+    /// The status of each of `links` in the whole cluster.
+    pub(crate) async fn describe(&self, links: &[Arc<Link>]) -> Vec<LinkStatus> {
         let metadata = self.broker.metadata();
         let router = Router::shared(Arc::clone(&self.broker));
         let calls = {
@@ -207,11 +225,6 @@ impl Links {
         reports.sort_by_key(|report| report.broker);
 
         let state = metadata.state();
-        let mut links = match &request.name {
-            Some(name) => vec![self.named(name)?],
-            None => state.links().iter().cloned().collect(),
-        };
-        links.sort_by(|link, other| link.definition.name.cmp(&other.definition.name));
         let status_of = |link: &Arc<Link>| LinkStatus {
             definition: link.definition.without_secrets(),
             remote_cluster_id: link.remote_cluster_id.clone(),
@@ -224,7 +237,7 @@ impl Links {
                 .extract_if(.., |report| report.name == link.definition.name)
                 .collect(),
         };
-        Ok(links.iter().map(status_of).collect())
+        links.iter().map(status_of).collect()
     }
 
     async fn call_controller<R: Request>(&self, request: R) -> Response<R> {

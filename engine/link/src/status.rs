@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_metadata::state::RETAINED_TOPIC;
 use highwater_protocol_admin::links::{
-    BrokerLinkStatus, GroupLinkStatus, LinkProblem, PAUSED, PartitionLinkStatus,
+    BrokerLinkStatus, DOWN, GroupLinkStatus, LinkProblem, PAUSED, PartitionLinkStatus,
 };
 use highwater_runtime::{Lock, LogLimiter, Runtime, info, warn};
 use highwater_types::BrokerId;
@@ -22,6 +22,8 @@ pub(crate) enum Task {
     Topics,
     /// On the controller: copies group offsets.
     Groups,
+    /// Takes the commands of `--down`.
+    Commands,
 }
 
 /// Explains the lag of `partitions` by the other cluster's `quota`, unless they have another problem.
@@ -64,6 +66,8 @@ struct State {
     retained_problem: Option<(LinkProblem, Duration)>,
     /// From the controller: the pushed topics whose raised limits are not copied.
     limit_problems: Vec<(String, LinkProblem)>,
+    /// Why the commands of `--down` do not arrive, if this broker takes them.
+    down_problem: Option<(String, LinkProblem)>,
 }
 
 impl StatusBoard {
@@ -173,6 +177,12 @@ impl StatusBoard {
         state.limit_problems = problems;
     }
 
+    pub(crate) fn set_down_problem(&self, problem: Option<LinkProblem>) {
+        let (mut state, problem) = (self.state.lock(), problem.map(|it| (DOWN.to_owned(), it)));
+        self.log_new(state.down_problem.as_slice(), problem.as_slice());
+        state.down_problem = problem;
+    }
+
     /// Replaces the groups whose offsets are copied.
     pub(crate) fn set_groups(&self, groups: Vec<GroupLinkStatus>) {
         self.state.lock().groups = groups;
@@ -182,7 +192,12 @@ impl StatusBoard {
         let state = self.state.lock();
         let retained = state.retained_problem.clone();
         let retained = retained.filter(|(_, until)| self.runtime.mono() < *until);
-        let mut topic_problems = [&state.topic_problems[..], &state.limit_problems].concat();
+        let mut topic_problems = [
+            &state.topic_problems[..],
+            &state.limit_problems,
+            state.down_problem.as_slice(),
+        ]
+        .concat();
         topic_problems.extend(retained.map(|(problem, _)| (RETAINED_TOPIC.to_owned(), problem)));
         BrokerLinkStatus {
             name: self.name.clone(),

@@ -202,6 +202,13 @@ impl ProducerState {
         encode(&self.retriable_before(offset, count_max), offset, 0)
     }
 
+    /// Whether the batch with `facts` is one of the last batches of its producer.
+    #[must_use]
+    pub fn is_duplicate(&self, facts: &BatchFacts) -> bool {
+        let verdict = incoming(facts).map(|batch| self.validate_sequence(&batch));
+        matches!(verdict, Some(Ok(Verdict::Duplicate(_))))
+    }
+
     /// Validates the epoch and sequence of `batch`, and detects duplicates.
     pub(crate) fn validate_sequence(
         &self,

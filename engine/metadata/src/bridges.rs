@@ -11,7 +11,7 @@ mod topics;
 
 use std::str::FromStr;
 
-use highwater_types::ClusterLevel;
+use highwater_types::{ClusterLevel, Link, LinkId, SiteKey};
 
 use crate::mapping::{filter, unescape};
 pub use topics::BridgeTopic;
@@ -20,6 +20,9 @@ use topics::TopicGroup;
 /// Kafka's protocol limits a setting to 32,767 bytes.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 const NAME_BYTES_MAX: usize = 64;
+
+/// Precedes the name of a link in that of the bridge for its commands. No other bridge can have it.
+pub const LINK_BRIDGE_PREFIX: &str = "link/";
 
 /// A connection to another MQTT broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,6 +89,8 @@ pub struct BridgeDefinition {
     pub alpn: Option<String>,
     /// The other `tls.` options.
     pub tls: BridgeTls,
+    /// The link whose commands it takes, through that link's connection and with its rights.
+    pub link: Option<LinkId>,
 }
 
 /// How a bridge verifies the remote broker.
@@ -194,17 +199,8 @@ impl FromStr for BridgeDefinition {
             .and_then(parse_url)
             .ok_or_else(|| error("the address", rule))?;
         let mut bridge = Self {
-            name,
-            address,
             has_tls,
-            tries_private: true,
-            sends_retain_flag: true,
-            resends_retained: true,
-            resync_timeout_s: 30,
-            packet_bytes_max: usize::MAX,
-            keep_alive_s: 30,
-            in_flight_max: u16::MAX,
-            ..Self::default()
+            ..Self::new(name, address)
         };
         let words = Vec::from_iter(words);
         for options in words.split(|word| *word == "and") {
@@ -228,6 +224,44 @@ impl FromStr for BridgeDefinition {
 }
 
 impl BridgeDefinition {
+    /// The bridge that takes the commands of `link`, if that has `--down`.
+    #[must_use]
+    pub fn of_link(link: &Link) -> Option<Self> {
+        let topic = |filter: &String| BridgeTopic {
+            filter: filter.clone(),
+            qos: 2,
+            ..BridgeTopic::default()
+        };
+        let definition = &link.definition;
+        (!definition.down().is_empty()).then(|| Self {
+            protocol_level: Some(5),
+            qos: 2,
+            inbound: definition.down().iter().map(topic).collect(),
+            client_id: Some(SiteKey::client_id(link.id)),
+            link: Some(link.id),
+            ..Self::new(
+                format!("{LINK_BRIDGE_PREFIX}{}", definition.name),
+                definition.bootstrap.join(","),
+            )
+        })
+    }
+
+    /// A bridge with the default options, and no filters.
+    fn new(name: String, address: String) -> Self {
+        Self {
+            name,
+            address,
+            tries_private: true,
+            sends_retain_flag: true,
+            resends_retained: true,
+            resync_timeout_s: 30,
+            packet_bytes_max: usize::MAX,
+            keep_alive_s: 30,
+            in_flight_max: u16::MAX,
+            ..Self::default()
+        }
+    }
+
     /// Whether the remote broker keeps a session for the bridge.
     #[must_use]
     pub fn has_remote_session(&self) -> bool {

@@ -64,6 +64,7 @@ tagged!(MetadataRecord {
     44 LinkLimitsSent { link, topic, limits },
     45 FenceEpochChanged { broker, epoch },
     46 UserRecreated { user, at_ms },
+    47 SitesChanged { changes },
     255 TestingMarker,
 });
 

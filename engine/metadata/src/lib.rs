@@ -18,6 +18,7 @@ mod metadata;
 pub mod quotas;
 pub mod rebalance;
 pub mod settings;
+pub mod sites;
 pub mod state;
 mod state_machine;
 mod users;

@@ -51,6 +51,7 @@ impl<'a> ClusterPath<'a> {
     /// Whether forwarding its record between these two `clusters` would close a loop. An unknown id is empty.
     #[must_use]
     pub fn closes_loop(&self, clusters: [&str; 2]) -> bool {
+        highwater_types::plant!("loop-guard-passes-all" => return false);
         (self.clusters()).any(|left| clusters.iter().any(|id| id.as_bytes() == left))
     }
 

@@ -8,6 +8,7 @@
 pub mod admin;
 pub mod browser;
 pub mod cluster_view;
+mod commands;
 pub mod health;
 pub mod logins;
 pub mod metrics;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use highwater_broker::{
-    Broker, BrokerConfig, ClientQuotas, Frontend, Security, StartError, StartReport,
+    Broker, BrokerConfig, ClientQuotas, Frontend, Security, ServeSwitched, StartError, StartReport,
 };
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_frontend_mqtt::{Hub, MqttFrontend, MqttStats};
@@ -96,6 +97,7 @@ impl Server {
             Arc::clone(&quotas),
         );
         let links = Links::new(&broker);
+        mqtt.set_link_connector(Box::new(commands::Connector(Arc::downgrade(&links))));
         let reporter = Reporter::new(&broker, &kafka, &mqtt);
         let health = health::Monitor::new(&broker, &security, &kafka, &mqtt, &links);
         reporter.add_handlers(startup.handlers());
@@ -179,10 +181,16 @@ impl Server {
         let runtime = self.broker.runtime();
         let hub = Hub::new(&self.mqtt);
         self.links.start();
+        let site_hub = Rc::clone(&hub);
+        let serve_site: ServeSwitched = Rc::new(move |site| Rc::clone(&site_hub).serve_site(site));
         let accept =
             |listener: (Arc<settings::Listener>, Listener)| -> LocalBoxFuture<'static, ()> {
                 match listener.0.protocol {
-                    Protocol::Kafka => self.kafka.clone().serve(runtime.clone(), listener),
+                    Protocol::Kafka => {
+                        self.kafka
+                            .clone()
+                            .serve(runtime.clone(), listener, Rc::clone(&serve_site))
+                    }
                     Protocol::Mqtt => Rc::clone(&hub).serve(listener),
                     Protocol::MqttWebSocket => Rc::clone(&hub).serve_websocket(listener),
                     Protocol::Http => panic!("the engine does not serve HTTP"),

@@ -5,6 +5,7 @@ mod loops;
 mod mirror;
 mod pull;
 mod push;
+mod sites;
 mod standby;
 
 use std::sync::Arc;

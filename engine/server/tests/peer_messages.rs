@@ -88,6 +88,7 @@ fn the_messages_of_level_3_have_their_golden_bytes() {
         links::dropping(),
         links::lost_offsets().concat(),
         links::whole_copies().concat(),
+        links::sites().concat(),
         remote::common_cut().concat(),
         exchange(
             highwater_protocol_admin::CompareSecrets {

@@ -34,6 +34,7 @@ mod sealed;
 mod secret;
 mod session_key;
 mod share_state;
+mod site;
 pub mod strict_checks;
 mod topic_id_partition;
 mod transaction;
@@ -68,8 +69,8 @@ pub use link::{
     NamePatterns,
 };
 pub use link_progress::{
-    BatchDigest, LinkProgress, ProducerBatches, PullProgress, PullStop, PushProgress, SourceEpoch,
-    StoredProgress,
+    BatchDigest, EarlierPlacement, LinkProgress, PlacementRules, ProducerBatches, PullProgress,
+    PullStop, PushProgress, SourceEpoch, StoredProgress,
 };
 pub use log_end::LogEndReport;
 pub use memory_budget::{Growth, MemoryBudget, MemoryUse, StateLimits};
@@ -94,6 +95,7 @@ pub use share_state::{
     DeliveryFailure, DeliveryState, ShareLoadId, ShareRange, ShareState, ShareStateRequest,
     ShareStateResponse,
 };
+pub use site::{Site, SiteKey, SiteReport};
 pub use topic_id_partition::TopicIdPartition;
 pub use transaction::{EndTransaction, ProducerIdAndEpoch, TransactionSequence};
 pub use upgrade_status::{NodeRelease, UpgradeBlocker, UpgradeStatus};

@@ -4,6 +4,8 @@ use std::fmt;
 
 use crate::Secret;
 
+const CLIENT_ID_PREFIX: &str = "highwater-link-";
+
 /// Identifies a link for as long as it exists. A new link with the same name has another id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkId(pub u64);
@@ -48,6 +50,8 @@ pub enum LinkDirection {
         codec: u8,
         /// Whether the default limits delete what the link has not sent, so that no writer waits for it.
         drops_oldest: bool,
+        /// The MQTT topic filters whose messages come down from the other cluster. From level 3 on.
+        down: Vec<String>,
     },
     /// This cluster mirrors topics of the other one, with equal offsets.
     Pull {
@@ -141,6 +145,36 @@ impl LinkDefinition {
                 ..
             }
         )
+    }
+
+    /// The MQTT topic filters whose messages come down from the other cluster.
+    #[must_use]
+    pub fn down(&self) -> &[String] {
+        match &self.direction {
+            LinkDirection::Push { down, .. } => down,
+            LinkDirection::Pull { .. } => &[],
+        }
+    }
+
+    /// The name that the local `topic` has in the other cluster.
+    #[must_use]
+    pub fn remote_name(&self, topic: &str) -> String {
+        match &self.direction {
+            LinkDirection::Push { prefix, .. } => format!("{prefix}{topic}"),
+            LinkDirection::Pull { .. } => topic.to_owned(),
+        }
+    }
+
+    /// The client id that the other cluster sees.
+    #[must_use]
+    pub fn client_id(&self) -> String {
+        format!("{CLIENT_ID_PREFIX}{}", self.name)
+    }
+
+    /// Whether a Kafka client with this `client_id` says that it is a link.
+    #[must_use]
+    pub fn is_client_id(client_id: &str) -> bool {
+        client_id.starts_with(CLIENT_ID_PREFIX)
     }
 
     /// Whether this is a pull link whose topics lose only what the source's `retention.ms` and

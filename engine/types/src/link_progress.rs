@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{LeaderEpoch, Offset, ProducerIdAndEpoch};
+use crate::{LeaderEpoch, Offset, ProducerIdAndEpoch, RoutingEpoch};
 
 /// The progress of one partition, with the version that orders the writes of its leaders.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +42,57 @@ pub struct PushProgress {
     pub missed_count: u64,
     /// The rejected records that the operator has skipped.
     pub skipped_count: u64,
+    /// The rules to which `acknowledged` and `unacknowledged` refer; `None` if the whole key is hashed.
+    /// From level 3 on.
+    pub rules: Option<PlacementRules>,
+    /// What was acknowledged above `position` before the placement changed. From level 3 on.
+    pub earlier: Vec<EarlierPlacement>,
+}
+
+impl PushProgress {
+    /// Whether it has fields that cluster level 2 lacks.
+    #[must_use]
+    pub fn needs_level_3(&self) -> bool {
+        self.rules.is_some() || !self.earlier.is_empty()
+    }
+
+    /// Forgets all about the offsets from `end` on, which the log has lost.
+    pub fn truncate_to(&mut self, end: Offset) {
+        self.position = end.min(self.position);
+        let earlier = self.earlier.iter_mut().map(|it| &mut it.acknowledged);
+        for acknowledged in earlier.chain([&mut self.acknowledged]) {
+            acknowledged.retain(|_, offset| {
+                *offset = end.min(*offset);
+                *offset > self.position
+            });
+        }
+        self.earlier.retain(|it| !it.acknowledged.is_empty());
+        self.unacknowledged
+            .retain(|_, sent| sent.batches.iter().all(|batch| batch.end <= end));
+    }
+}
+
+/// The mapping rules by which a push link chooses the remote partition of an MQTT message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlacementRules {
+    /// In the syntax of `mqtt.mapping.rules`.
+    pub text: String,
+    /// Present if the rules are those of the other cluster, which then choose the topic too.
+    pub routing_epoch: Option<RoutingEpoch>,
+    /// With a routing epoch: the topics of the rules, with their partition counts. The remote partitions
+    /// are numbered through these topics, in this order.
+    pub topics: Vec<(String, u32)>,
+}
+
+/// The records that a push link has sent while it placed them in another way.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EarlierPlacement {
+    /// As in [`PushProgress`].
+    pub rules: Option<PlacementRules>,
+    /// As in [`PushProgress`].
+    pub remote_partition_count: u32,
+    /// As in [`PushProgress`].
+    pub acknowledged: BTreeMap<u32, Offset>,
 }
 
 /// The last batches of an idempotent producer for one remote partition. It sends no later ones there,

@@ -4,6 +4,7 @@ pub(super) mod add;
 mod comparison;
 mod promote;
 mod resume;
+mod sites;
 mod skip;
 mod status;
 
@@ -64,6 +65,12 @@ pub(super) enum LinkCommand {
     /// Remove a link, and abandon what it has not copied.
     #[command(after_help = REMOVE_EXAMPLES, alias = "delete")]
     Remove(EditArgs),
+    /// List the sites: the Highwaters that push to this cluster.
+    #[command(after_help = sites::EXAMPLES)]
+    Sites(super::ListArgs),
+    /// Forget a site that is gone, and drop the commands that wait for it.
+    #[command(after_help = sites::FORGET_EXAMPLES)]
+    Forget(sites::ForgetArgs),
 }
 
 #[derive(Args)]
@@ -83,6 +90,8 @@ pub(super) fn run(command: &LinkCommand) -> Result<(), Failure> {
         LinkCommand::Promote(args) => promote::run(args),
         LinkCommand::Resume(args) => resume::run(args),
         LinkCommand::Skip(args) => skip::run(args),
+        LinkCommand::Sites(args) => sites::list(args),
+        LinkCommand::Forget(args) => sites::forget(args),
         LinkCommand::Remove(args) => {
             let mut client = args.bootstrap.connect()?;
             let status = existing(&mut client, &args.name)?;

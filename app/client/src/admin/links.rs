@@ -156,9 +156,11 @@ fn options(definition: &LinkDefinition) -> Vec<(&'static str, String)> {
             prefix,
             codec,
             drops_oldest,
+            down,
         } => {
             let codec = Codec::from_wire((*codec).into()).map_or("unknown", Codec::name);
             options.extend([
+                ("down", down.join(",")),
                 ("prefix", prefix.clone()),
                 ("compression", codec.to_owned()),
             ]);

@@ -8,6 +8,7 @@ pub mod mapping;
 pub mod quota;
 pub mod reset;
 pub mod shared_setting;
+pub mod sites;
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -4,6 +4,9 @@ use highwater_protocol_admin::links::{
     AddLink, CompareLink, Comparison, DescribeLinks, LinkAdded, LinkStatus, PromoteLink, Promotion,
     RemoveLink, SkipLinkRecord, SkipLinkRecords,
 };
+use highwater_protocol_admin::sites::{DescribeSites, ForgetSite, SiteStatus};
+use highwater_types::SiteKey;
+use kafka_protocol::error::ResponseError;
 
 use super::{Client, ClientError};
 
@@ -23,6 +26,29 @@ impl Client {
     pub fn link(&mut self, name: &str) -> Result<Option<LinkStatus>, ClientError> {
         let mut links = self.links()?.into_iter();
         Ok(links.find(|link| link.definition.name == name))
+    }
+
+    /// The sites that push to this cluster, sorted by user. An older release knows none.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn sites(&mut self) -> Result<Vec<SiteStatus>, ClientError> {
+        match self.call_admin(None, &DescribeSites {}, "describe the sites") {
+            Err(ClientError::Rejected { code, .. })
+                if code == ResponseError::UnsupportedVersion.code() =>
+            {
+                Ok(Vec::new())
+            }
+            result => result,
+        }
+    }
+
+    /// Forgets a site, and drops the commands that wait for it.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; it may be forgotten all the same.
+    pub fn forget_site(&mut self, key: &SiteKey) -> Result<(), ClientError> {
+        self.call_admin(None, &ForgetSite(key.clone()), "forget the site")
     }
 
     /// Adds or changes a link.

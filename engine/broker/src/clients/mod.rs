@@ -4,3 +4,4 @@ pub(crate) mod accepted;
 pub(crate) mod connections;
 pub(crate) mod proxy_protocol;
 pub(crate) mod quotas;
+pub(crate) mod switched;

@@ -2,11 +2,15 @@
 
 pub(crate) mod clients;
 mod secrets;
+mod sites;
 
 use bytes::Bytes;
 use highwater_broker::{Security, access};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
 use highwater_protocol_admin::health::{AcknowledgeLosses, DescribeHealth};
+use highwater_protocol_admin::sites::{
+    DescribeRouting, DescribeSites, ForgetSite, ReportSite, SwitchToMqtt,
+};
 use highwater_protocol_admin::{self as admin, ADMIN_API_KEY, AccessQuery, Authorization, links};
 use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
 
@@ -27,6 +31,18 @@ pub(crate) async fn handle(
     })
     .await;
     Some(admin::encode_response(&response, correlation_id))
+}
+
+/// If `frame` asks to switch its connection to MQTT and that is possible, returns the response.
+pub(crate) fn accept_switch(frontend: &KafkaFrontend, frame: &Bytes) -> Option<Vec<Bytes>> {
+    let frame = frame.starts_with(&ADMIN_API_KEY).then(|| frame.clone())?;
+    let (correlation_id, request) = admin::decode_request(frame).ok()?;
+    request.is::<SwitchToMqtt>().then_some(())?;
+    request
+        .decode::<SwitchToMqtt>()
+        .and(sites::check_level(frontend))
+        .ok()?;
+    Some(admin::encode_response(&Ok(Box::new(())), correlation_id))
 }
 
 async fn respond(
@@ -94,6 +110,16 @@ async fn respond(
         | links::PromoteLink::KEY
         | links::SkipLinkRecords::KEY
         | links::SkipLinkRecord::KEY => require(Operation::Alter)?,
+        DescribeRouting::KEY => {
+            let routing = sites::describe_routing(frontend, caller, request.decode()?).await?;
+            return Ok(Box::new(routing));
+        }
+        ReportSite::KEY => {
+            sites::report(frontend, caller, request.decode()?).await?;
+            return Ok(Box::new(()));
+        }
+        DescribeSites::KEY => require(Operation::Describe)?,
+        ForgetSite::KEY => require(Operation::Alter)?,
         admin::DescribeUpgrade::KEY => require(Operation::Describe)?,
         admin::ListClients::KEY => require(Operation::Describe)?,
         admin::DisconnectClients::KEY => require(Operation::Alter)?,

@@ -22,7 +22,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_broker::{Accepted, ClientConnection, QuotaClient, StateQuota, Throttle};
+use highwater_broker::{
+    Accepted, ClientConnection, QuotaClient, ServeSwitched, StateQuota, Switched, Throttle,
+};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
 use highwater_protocol_admin::ADMIN_API_KEY;
@@ -91,7 +93,7 @@ type Received = (i16, Duration, usize);
 
 /// Serves one connection until either side closes it.
 pub(crate) async fn serve(
-    (frontend, counters): (Arc<KafkaFrontend>, Arc<CoreCounters>),
+    (frontend, counters, serve_mqtt): (Arc<KafkaFrontend>, Arc<CoreCounters>, ServeSwitched),
     reader: Reader,
     writer: Writer,
     accepted: Accepted,
@@ -101,7 +103,7 @@ pub(crate) async fn serve(
         peer,
         listener,
         certificate_user,
-        ..
+        certificate,
     } = accepted;
     let identity = if listener.security.has_sasl() {
         // Replaced by the login, before which only ApiVersions is dispatched.
@@ -135,8 +137,12 @@ pub(crate) async fn serve(
         mechanism: None,
         input: Input::default(),
         responses: VecDeque::new(),
+        is_switched: false,
     };
-    connection.run().await;
+    if let Some(mut switched) = connection.run().await {
+        switched.accepted.certificate = certificate;
+        serve_mqtt(*switched).await;
+    }
 }
 
 /// Awaits the `reply` to a ShareFetch request. Its first poll applies the acknowledgements. After
@@ -169,12 +175,29 @@ struct Connection {
     mechanism: Option<Mechanism>,
     input: Input,
     responses: VecDeque<(QueuedResponse, Received)>,
+    /// Whether the client was told that it can continue with MQTT.
+    is_switched: bool,
 }
 
 impl Connection {
-    async fn run(mut self) {
+    async fn run(mut self) -> Option<Box<Switched>> {
         if !self.listener.security.has_sasl() || self.log_in(None).await.is_ok() {
             self.serve_requests().await;
+        }
+        if self.is_switched {
+            return Some(Box::new(Switched {
+                reader: self.reader,
+                writer: self.writer,
+                accepted: Accepted {
+                    peer: self.caller.peer,
+                    listener: self.listener,
+                    certificate_user: None,
+                    certificate: None,
+                },
+                entry: self.entry,
+                identity: self.caller.identity,
+                login_end: self.caller.login_end,
+            }));
         }
         // Read as a length prefix, the start of TLS or MQTT is over 256 MiB, so it is never
         // consumed.
@@ -190,6 +213,7 @@ impl Connection {
             self.entry.set_cancellable(true);
             let _ = self.writer.shutdown().await;
         }
+        None
     }
 
     /// Serves requests until the connection must be closed.
@@ -369,6 +393,14 @@ impl Connection {
                 // Earlier requests were accepted, and their batches are appended.
                 return self.send_all().await.and(Err(Closed));
             }
+        }
+        if let Some(parts) = crate::admin::accept_switch(&self.frontend, &frame) {
+            let received = (api_key(&frame), self.frontend.broker.runtime().mono(), 0);
+            self.responses
+                .push_back((QueuedResponse::Ready(parts), received));
+            self.send_all().await?;
+            self.is_switched = self.input.bytes.is_empty();
+            return Err(Closed);
         }
         self.caller.counters.count_request(&frame);
         let (key, began) = (api_key(&frame), self.frontend.broker.runtime().mono());

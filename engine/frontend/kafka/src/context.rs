@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_broker::{QuotaClient, StateQuota};
+use highwater_broker::{Broker, QuotaClient, StateQuota};
 use highwater_protocol_kafka::message::RequestHeader;
 use highwater_runtime::Runtime;
-use highwater_types::Principal;
+use highwater_types::{LinkDefinition, Principal};
 
 use crate::KafkaFrontend;
 use crate::authorization::Access;
@@ -55,6 +55,20 @@ impl Context<'_> {
     /// The client id; empty when the client sends none.
     pub(crate) fn client_id(&self) -> &str {
         self.header.client_id.as_deref().unwrap_or_default()
+    }
+
+    /// Whether the client says that it is a link.
+    pub(crate) fn is_link(&self) -> bool {
+        LinkDefinition::is_client_id(self.client_id())
+    }
+
+    /// Whether the client is a link whose user may publish some MQTT messages, and `topic` stores such. The
+    /// right to write is then decided for each record.
+    pub(crate) fn pushes_messages_to(&self, broker: &Broker, topic: &str) -> bool {
+        self.is_link() && self.access.could_publish() && {
+            let state = broker.metadata().state();
+            (state.topic(topic)).is_some_and(|it| state.mapping().is_target(it.id, topic))
+        }
     }
 
     /// Who is charged for the resources of the request.

@@ -119,16 +119,17 @@ impl KafkaFrontend {
     }
 
     /// Serves the connections of `listener` until the broker stops. `runtime` must belong to the
-    /// calling core.
+    /// calling core. `serve_mqtt` continues the connections that a link switches to MQTT.
     pub fn serve(
         self: Arc<Self>,
         runtime: Runtime,
         listener: (Arc<settings::Listener>, Listener),
+        serve_mqtt: highwater_broker::ServeSwitched,
     ) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let (broker, counters) = (Arc::clone(&self.broker), self.counters.add_core());
             let serve = move |reader, writer, accepted, entry| {
-                let shared = (Arc::clone(&self), Arc::clone(&counters));
+                let shared = (Arc::clone(&self), Arc::clone(&counters), serve_mqtt.clone());
                 connection::serve(shared, reader, writer, accepted, entry)
             };
             broker.accept(runtime, listener, serve).await;

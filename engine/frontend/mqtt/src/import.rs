@@ -99,7 +99,9 @@ pub fn bridge_client_id(name: &str) -> String {
 /// Whether a client can connect with `client_id`.
 #[must_use]
 pub fn can_connect(client_id: &str) -> bool {
-    SessionKey::is_client_id(client_id) && !client_id.starts_with(BRIDGE_ID_PREFIX)
+    SessionKey::is_client_id(client_id)
+        && !client_id.starts_with(BRIDGE_ID_PREFIX)
+        && !highwater_types::SiteKey::is_client_id(client_id)
 }
 
 /// Whether `filter` is valid, and has no meaning that is specific to Highwater.

@@ -66,7 +66,7 @@ pub use admin::{
     SingleMessage, SubscriptionView,
 };
 pub use context::bridges::BridgeStatus;
-pub use context::dialer::{BridgeDialer, Dialed};
+pub use context::dialer::{BridgeDialer, Dialed, LinkConnector};
 pub use context::stats::MqttStats;
 pub use frontend::{Hub, MqttFrontend};
 pub use mapping::topics::MESSAGES_TOPIC;

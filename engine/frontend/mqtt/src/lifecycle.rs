@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_broker::access::Router;
-use highwater_broker::{Frontend, UnreadRecords};
+use highwater_broker::{Frontend, Switched, UnreadRecords};
 use highwater_metadata::settings;
 use highwater_metadata::state::{PRESENCE_TOPIC, QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC};
 use highwater_protocol_admin as admin;
@@ -59,11 +59,25 @@ impl Hub {
                     reader,
                     writer,
                     (client, accepted_at),
-                    entry,
+                    (entry, None),
                 )
             };
             broker.accept(runtime, listener, serve).await;
         })
+    }
+
+    /// Serves the connection on which a site takes its commands.
+    pub fn serve_site(self: Rc<Self>, site: Switched) -> LocalBoxFuture<'static, ()> {
+        let login = Box::new(connection::LoggedIn::of_site(site.identity, site.login_end));
+        let client = (site.accepted, self.runtime().mono());
+        let entry = (site.entry, Some(login));
+        Box::pin(connection::serve(
+            self,
+            site.reader,
+            site.writer,
+            client,
+            entry,
+        ))
     }
 }
 

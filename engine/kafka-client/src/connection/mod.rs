@@ -15,12 +15,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_protocol_kafka::message::guard::response_versions;
 use highwater_runtime::task::{LocalBoxFuture, Notify};
-use highwater_runtime::{NetError, Runtime};
+use highwater_runtime::{NetError, Reader, Runtime, Writer};
 use kafka_protocol::protocol::Request;
 
 use self::patience::Patience;
-use self::state::{Outgoing, Shared};
-use crate::session::{Call, common, unsupported};
+use self::state::Shared;
+use crate::session::{common, unsupported};
 use crate::{ClientError, ClientOptions, Dialer, METADATA_MAX};
 
 /// Version 4 is the first that can ask for a topic without creating it.
@@ -134,12 +134,39 @@ impl Connection {
         &self,
         encode: impl FnOnce(i32) -> Vec<Bytes>,
     ) -> LocalBoxFuture<'static, Result<Bytes, ClientError>> {
-        let expected = self.shared().state.borrow_mut().session.next_response(0);
-        let parts = encode(expected.correlation_id);
-        let (outgoing, response) = Outgoing::new(Call { parts, expected }, Duration::ZERO, Ok);
+        let (outgoing, response) = self.shared().prepare_encoded(encode);
         self.shared().enqueue(outgoing);
         let this = self.clone();
         Box::pin(async move { this.shared().response(response).await })
+    }
+
+    /// See [`crate::session::Session::is_highwater`].
+    #[must_use]
+    pub fn is_highwater(&self) -> bool {
+        self.shared().state.borrow().session.is_highwater()
+    }
+
+    /// Logs in to the same broker again, and sends one request as [`Connection::call_encoded`] does. Returns
+    /// its response and the new connection, for the protocol to which that request switches.
+    ///
+    /// # Errors
+    /// As for [`Connection::send`]. This connection stays open.
+    pub async fn switch_protocol(
+        &self,
+        encode: impl FnOnce(i32) -> Vec<Bytes>,
+    ) -> Result<(Bytes, Reader, Writer), ClientError> {
+        let new = Shared::new(&self.shared().endpoint, self.address());
+        let switch = async |writer: &mut Writer| {
+            opening::open(&new, writer, Purpose::Requests).await?;
+            if new.state.borrow().cluster_id != self.shared().state.borrow().cluster_id {
+                let address = new.address.clone();
+                return Err(ClientError::OtherCluster { address });
+            }
+            let (outgoing, response) = new.prepare_encoded(encode);
+            task::write(&new, writer, outgoing).await?;
+            new.response(response).await
+        };
+        task::connect(&new, switch).await
     }
 
     /// Whether every further request fails.

@@ -139,6 +139,16 @@ impl Shared {
         Ok(Outgoing::new(call, wait, decode))
     }
 
+    /// See [`super::Connection::call_encoded`].
+    pub(super) fn prepare_encoded(
+        &self,
+        encode: impl FnOnce(i32) -> Vec<Bytes>,
+    ) -> (Outgoing, Pending<Bytes>) {
+        let expected = self.state.borrow_mut().session.next_response(0);
+        let parts = encode(expected.correlation_id);
+        Outgoing::new(Call { parts, expected }, Duration::ZERO, Ok)
+    }
+
     pub(super) fn enqueue(&self, outgoing: Outgoing) {
         let mut state = self.state.borrow_mut();
         if state.failure.is_none() {

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_runtime::Writer;
 use highwater_runtime::interval::RETRY;
 use highwater_runtime::task::{Either, select_biased, timeout, yield_now};
+use highwater_runtime::{Reader, Writer};
 
 use super::input::read_responses;
 use super::opening::{log_in, open};
@@ -24,7 +24,8 @@ const DIAL_LIMIT: Duration = Duration::from_secs(20);
 /// Runs until the connection fails or is closed.
 pub(super) async fn run(shared: Rc<Shared>, purpose: Purpose) {
     let failure = async {
-        let Err(error) = serve(&shared, purpose).await;
+        let serve = async |writer: &mut Writer| write_requests(&shared, writer, purpose).await;
+        let Err(error) = connect(&shared, serve).await;
         match purpose {
             Purpose::Requests => explain_close(&shared, error).await,
             Purpose::DetectSasl => error,
@@ -35,12 +36,16 @@ pub(super) async fn run(shared: Rc<Shared>, purpose: Purpose) {
     }
 }
 
-async fn serve(shared: &Shared, purpose: Purpose) -> Result<Infallible, ClientError> {
+/// Connects, and reads responses while `write` runs. Returns its result with the connection.
+pub(super) async fn connect<T>(
+    shared: &Shared,
+    write: impl AsyncFnOnce(&mut Writer) -> Result<T, ClientError>,
+) -> Result<(T, Reader, Writer), ClientError> {
     let endpoint = &shared.endpoint;
     let tls = endpoint.options.login.tls.as_ref();
     let dialed = endpoint.dialer.dial(&shared.address, tls, DIAL_LIMIT).await;
     let (mut reader, mut writer) = dialed.map_err(|error| shared.lost(error))?;
-    let writing = write_requests(shared, &mut writer, purpose);
+    let writing = write(&mut writer);
     let reading = async {
         let failed = read_responses(shared, &mut reader).await;
         // A broker closes the connection after it rejects a login. The writer has that response, and
@@ -49,11 +54,13 @@ async fn serve(shared: &Shared, purpose: Purpose) -> Result<Infallible, ClientEr
         failed
     };
     let reading = select_biased(reading, watch(shared));
-    match select_biased(writing, reading).await {
-        Either::First(failed) | Either::Second(Either::First(failed) | Either::Second(failed)) => {
-            failed
+    let written = match select_biased(writing, reading).await {
+        Either::First(written) => written?,
+        Either::Second(Either::First(Err(error)) | Either::Second(Err(error))) => {
+            return Err(error);
         }
-    }
+    };
+    Ok((written, reader, writer))
 }
 
 async fn write_requests(

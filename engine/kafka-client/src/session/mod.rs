@@ -19,6 +19,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_protocol_kafka::message::api::LEVEL_FEATURE;
 use highwater_protocol_kafka::message::guard::decode_response;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
@@ -47,6 +48,7 @@ pub struct Session {
     negotiation: Option<i16>,
     /// The versions that the broker supports, by API key. Empty until they are negotiated.
     served: BTreeMap<i16, RangeInclusive<i16>>,
+    is_highwater: bool,
     /// When to authenticate next, if there are credentials; `None` if never.
     login_due: Option<Duration>,
     throttled_until: Duration,
@@ -70,6 +72,7 @@ impl Session {
             correlation_id: 0,
             negotiation: None,
             served: BTreeMap::new(),
+            is_highwater: false,
             login_due: Some(Duration::ZERO),
             throttled_until: Duration::ZERO,
         }
@@ -104,11 +107,19 @@ impl Session {
         if response.api_keys.is_empty() {
             return Err(SessionError::Malformed("an empty list of APIs".to_owned()));
         }
+        let mut features = response.finalized_features.iter();
+        self.is_highwater = features.any(|feature| feature.name.as_str() == LEVEL_FEATURE);
         let apis = response.api_keys.iter();
         self.served = apis
             .map(|api| (api.api_key, api.min_version..=api.max_version))
             .collect();
         Ok(())
+    }
+
+    /// Whether the broker has Highwater's own requests. Another one would close the connection.
+    #[must_use]
+    pub fn is_highwater(&self) -> bool {
+        self.is_highwater
     }
 
     /// The number of APIs that the broker serves; 0 until the versions are negotiated.

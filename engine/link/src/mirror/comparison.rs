@@ -11,8 +11,8 @@ use highwater_broker::access::message_topics;
 use highwater_kafka_client::ClientError;
 use highwater_metadata::mapping::{RULES_SETTING, Rules};
 use highwater_metadata::settings::{DEAD_LETTER_TOPIC_KEY, DeadLetterConfig};
+use highwater_protocol_admin::ListSessions;
 use highwater_protocol_admin::links::{Comparison, DescribeLinks, PendingDeletion};
-use highwater_protocol_admin::{ListSessions, decode_response, encode_request};
 use highwater_protocol_peer::{PeerRejection, Request};
 use highwater_runtime::task::timeout;
 use highwater_types::{Coverage, LinkDirection, Offset, Omission, StateKind, TopicIdPartition};
@@ -410,12 +410,10 @@ impl Comparer<'_> {
     /// Sends a request that only Highwater serves.
     async fn call_admin<R: Request>(&self, request: &R) -> Result<R::Response, Unknown> {
         let connection = self.view.client.any_connection().await?;
-        let body = connection.call_encoded(|id| encode_request(request, id.cast_unsigned()));
-        match decode_response::<R>(body.await?) {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(PeerRejection::Denied(_))) => Err(Unknown::Denied("DESCRIBE on the cluster")),
-            Ok(Err(rejection)) => Err(Unknown::Failed(rejection.to_string())),
-            Err(error) => Err(Unknown::Failed(error.to_string())),
+        match crate::remote::call_admin(&connection, request).await? {
+            Ok(response) => Ok(response),
+            Err(PeerRejection::Denied(_)) => Err(Unknown::Denied("DESCRIBE on the cluster")),
+            Err(rejection) => Err(Unknown::Failed(rejection.to_string())),
         }
     }
 }

@@ -392,6 +392,11 @@ impl Destination {
                 }
                 self.fail(failure, now, effects);
             }
+            Some(Outcome::Misplaced(failure)) => {
+                effects.push(Effect::Mark("link.push-misplaced"));
+                self.unbatch(effects);
+                self.fail(failure, now, effects);
+            }
             Some(Outcome::NotAppended(failure) | Outcome::Unknown(failure)) => {
                 self.fail(failure, now, effects);
             }

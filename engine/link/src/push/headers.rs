@@ -61,8 +61,8 @@ impl<'a> HeaderWriter<'a> {
         }
     }
 
-    /// The header block with which `frame` is sent, or `None` if it must not be sent.
-    pub(super) fn write(&mut self, frame: &FrameView<'_>) -> Option<&[u8]> {
+    /// The header block with which `frame` is sent to `remote_topic`, or `None` if it must not be sent.
+    pub(super) fn write(&mut self, frame: &FrameView<'_>, remote_topic: &str) -> Option<&[u8]> {
         let route = self.route;
         let path = path_of(frame, &route.topic);
         if path.is_some_and(|it| it.closes_loop([&route.cluster_id, &route.remote_cluster_id])) {
@@ -92,12 +92,7 @@ impl<'a> HeaderWriter<'a> {
         let path = path.unwrap_or_default();
         let checksum = (path.checksum()).or_else(|| route.stores_mqtt.then(|| checksum_of(frame)));
         self.value.clear();
-        path.put_extended(
-            &route.cluster_id,
-            &route.remote_topic,
-            checksum,
-            &mut self.value,
-        );
+        path.put_extended(&route.cluster_id, remote_topic, checksum, &mut self.value);
         self.result.push(&[PATH], &self.value);
         Some(self.result.finish())
     }
@@ -202,7 +197,8 @@ mod tests {
             frame_len: 0,
         };
         let mut writer = HeaderWriter::new(&route);
-        let (mut written, mut buffer) = (writer.write(&frame)?, BytesMut::new());
+        let (mut written, mut buffer) =
+            (writer.write(&frame, &route.remote_topic)?, BytesMut::new());
         if renames_publisher {
             written = rename_publisher(written, &mut buffer);
         }

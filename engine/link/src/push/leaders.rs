@@ -316,7 +316,9 @@ impl Leaders {
         let Some(intact_end) = self.intact_end(&led, last_epoch.unwrap_or(led.epoch)) else {
             return;
         };
-        let broker = &self.context.broker;
+        let (broker, Some(link)) = (&self.context.broker, self.context.link()) else {
+            return;
+        };
         let mut progress = stored.clone().unwrap_or_else(|| PushProgress {
             position: broker.tiers().log_start(key, led.replica.offsets().start),
             ..PushProgress::default()
@@ -330,16 +332,13 @@ impl Leaders {
                  pushed. Its new records at those offsets are pushed too",
                 self.context.name
             );
-            progress.position = progress.position.min(intact_end);
             progress.unacknowledged.clear();
-            for end in progress.acknowledged.values_mut() {
-                *end = intact_end.min(*end);
-            }
+            progress.truncate_to(intact_end);
         }
         self.has_urgent_progress |= stored.as_ref() != Some(&progress);
         self.names.insert(key.topic, name.topic.to_string());
         led.replica.subscribe(&self.context.push.ready);
-        sender.add_source(key, &progress);
+        sender.add_source(key, &link.definition.remote_name(&name.topic), &progress);
         let leader = Leader {
             replica: led.replica,
             epoch: led.epoch,
@@ -380,7 +379,7 @@ fn rejection(link: &str, topic: &str, partition: u32, stop: &Stop) -> LinkProble
         rejected_offset: Some(*offset),
         ..LinkProblem::lasting(format!(
             "the other cluster rejects the record at offset {offset}: {reason}. Change the \
-             settings there, or drop the record with `highwater link skip {link} {topic}-{partition}`. \
+             settings or ACLs there, or drop the record with `highwater link skip {link} {topic}-{partition}`. \
              With --all, that also drops the later ones with this error"
         ))
     }

@@ -13,6 +13,8 @@ pub(super) enum Outcome {
     },
     /// Not appended, because the broker expects another sequence number or producer.
     OutOfSequence(Failure),
+    /// Not appended, now or earlier, and never will be: its routing epoch has ended.
+    Misplaced(Failure),
     /// Not appended, for a reason that applies to any batch.
     NotAppended(Failure),
     /// It may have been appended, or may still be.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_kafka_client::ClientError;
 use highwater_protocol_admin::links::LinkProblem;
+use highwater_protocol_admin::sites::{MISPLACED, ROUTING_EPOCH_TAG};
 use highwater_protocol_kafka::batch::{BatchHeader, Codec, Compressor, OutgoingRecord};
 use highwater_types::TopicId;
 use kafka_protocol::ResponseError;
@@ -27,6 +28,10 @@ pub(super) const VERSIONS: RangeInclusive<i16> = 3..=12;
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The part of the other cluster's error message that is kept, in characters.
 const MESSAGE_CHARS_MAX: usize = 300;
+
+/// The remedy if a Highwater accepts no MQTT message of the link.
+pub(super) const ALLOW_PUBLISHING: &str =
+    "Allow the link's user to publish to the site's MQTT topics";
 
 /// One batch of a request.
 #[derive(Debug)]
@@ -51,7 +56,7 @@ pub(super) fn encode(
     let mut sent = Vec::new();
     let mut records = BytesMut::new();
     for (pair, topic, attempt) in attempts {
-        let renames_publisher = renamed.contains(&pair.topic);
+        let renames_publisher = renamed.contains(&pair.source.topic);
         let mut encode_with = |compressor: &mut Compressor| {
             encode_batch(&attempt, renames_publisher, compressor, &mut records)
         };
@@ -67,9 +72,16 @@ pub(super) fn encode(
             wire_len: wire.len(),
             codec,
         });
+        let epoch = (pair.routing_epoch).map(|epoch| {
+            (
+                ROUTING_EPOCH_TAG,
+                Bytes::copy_from_slice(&epoch.0.to_be_bytes()),
+            )
+        });
         let data = PartitionProduceData::default()
-            .with_index(pair.remote.cast_signed())
-            .with_records(Some(wire));
+            .with_index(pair.remote.index.cast_signed())
+            .with_records(Some(wire))
+            .with_unknown_tagged_fields(epoch.into_iter().collect());
         topics.entry(topic).or_default().push(data);
     }
     let topics = topics.into_iter().map(|(name, partitions)| {
@@ -156,6 +168,9 @@ pub(super) fn outcome(batch: &SentBatch, response: Option<&PartitionProduceRespo
             reason,
             cause: Cause::Size,
         },
+        ResponseError::FencedLeaderEpoch if self::message(response) == Some(MISPLACED) => {
+            Outcome::Misplaced(failure(LinkProblem::passing(message)))
+        }
         // The next attempt has other header names, or another codec.
         _ if rejects_publisher(response) || rejects_codec(batch, response) => {
             Outcome::NotAppended(failure(LinkProblem::passing(message)))
@@ -187,7 +202,10 @@ pub(super) fn outcome(batch: &SentBatch, response: Option<&PartitionProduceRespo
             Outcome::NotAppended(failure(LinkProblem::passing(message)))
         }
         ResponseError::TopicAuthorizationFailed | ResponseError::ClusterAuthorizationFailed => {
-            let message = format!("{message}. Allow the link's user to write to that topic");
+            let message = match batch.pair.routing_epoch {
+                Some(_) => format!("{message}. {ALLOW_PUBLISHING}"),
+                None => format!("{message}. Allow the link's user to write to that topic"),
+            };
             Outcome::NotAppended(failure(LinkProblem::lasting(message)))
         }
         ResponseError::InvalidTopicException

@@ -345,7 +345,7 @@ impl Pusher {
                 topic_id: key.topic,
                 partition: key.partition,
                 remote_cluster_id: self.sender.remote_cluster_id.clone(),
-                remote_topic: session.remote_name(topic),
+                remote_topic: session.link.definition.remote_name(topic),
             };
             let read = Read {
                 key,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_broker::access::{Records, Router};
-use highwater_record::{NewRecord, partition_for_key};
+use highwater_record::NewRecord;
 use highwater_types::TopicIdPartition;
 
 use super::chunk::ChunkBuilder;
@@ -96,23 +96,26 @@ fn divide(records: &Records, plan: &ReadPlan, route: &Route) -> ReadResult {
         ..ReadResult::default()
     };
     let mut writer = HeaderWriter::new(route);
-    let mut builders = BTreeMap::<u32, ChunkBuilder>::new();
+    let (mut builders, mut buffer) = (BTreeMap::<u32, ChunkBuilder>::new(), Vec::new());
     for frame in records.frames() {
-        let Some(headers) = writer.write(&frame) else {
+        // The path of a record names its remote topic.
+        let is_known = plan.placement.slot_count > 0;
+        let slot = is_known.then(|| plan.place(frame.offset, frame.key, &mut buffer));
+        let remote_topic = slot
+            .flatten()
+            .and_then(|slot| plan.placement.partition_of(slot).0);
+        let Some(headers) = writer.write(&frame, remote_topic.unwrap_or(&route.remote_topic))
+        else {
             result.looped_count += u64::from(frame.offset >= plan.read_end);
             continue;
         };
         result.first_timestamp.get_or_insert(frame.timestamp);
-        let index = match (frame.key, plan.partition_count) {
-            (_, 0) => {
-                result.end = frame.offset;
-                result.needs_topic = true;
-                break;
-            }
-            (Some(key), count) => partition_for_key(key, count as usize),
-            (None, count) => route.partition % count,
+        let Some(slot) = slot else {
+            result.end = frame.offset;
+            result.needs_topic = true;
+            break;
         };
-        if plan.includes(index, frame.offset) {
+        if let Some(index) = slot {
             let record = NewRecord {
                 timestamp: frame.timestamp,
                 key: frame.key,

@@ -1,58 +1,51 @@
 //! Decides what a push link reads and sends, without I/O.
 //!
-//! This file has the state and the local side, `remote` the side of the other cluster, and `progress`
-//! what passes from one leader to the next.
+//! This file has the state and the local side, `topics` and `remote` the side of the other cluster, and
+//! `progress` what passes from one leader to the next.
 
 mod progress;
 mod remote;
 mod schedule;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol_admin::links::LinkProblem;
-use highwater_types::{Offset, ProducerIdAndEpoch, PushProgress, TopicId, TopicIdPartition};
+use highwater_types::{
+    Offset, ProducerIdAndEpoch, PushProgress, RoutingEpoch, TopicId, TopicIdPartition,
+};
 
 use self::schedule::Schedule;
 use super::arrival::Query;
 use super::chunk::{Chunk, SourceId};
 use super::destination::Destination;
+use super::placement::{ParsedRules, Placement};
 use super::source::{Awaited, ReadPlan, Reading, SkipError, Source};
-use super::target::Target;
+use super::target::{RemoteNames, RemoteTopic, Target};
 
 /// The bounds of one read, in stored bytes.
 const READ_BYTES: RangeInclusive<usize> = 8 << 10..=1 << 20;
 
-/// A partition of a local topic, and a partition of the remote topic to which that is pushed.
+/// A local partition, and a remote partition to which it is pushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PartitionPair {
-    pub(super) topic: TopicId,
-    pub(super) local: u32,
-    pub(super) remote: u32,
+    pub(super) source: TopicIdPartition,
+    /// The number of `remote` in the placement of `source`.
+    pub(super) slot: u32,
+    pub(super) remote: RemotePartition,
+    /// The epoch of that placement.
+    pub(super) routing_epoch: Option<RoutingEpoch>,
 }
 
-/// A partition of the remote topic to which a local topic is pushed.
-type RemotePartition = (TopicId, u32);
-
-impl PartitionPair {
-    fn new(source: TopicIdPartition, remote: u32) -> Self {
-        Self {
-            topic: source.topic,
-            local: source.partition,
-            remote,
-        }
-    }
-
-    fn source(self) -> TopicIdPartition {
-        TopicIdPartition::new(self.topic, self.local)
-    }
-
-    fn remote_partition(self) -> RemotePartition {
-        (self.topic, self.remote)
-    }
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RemotePartition {
+    pub(super) topic: RemoteTopic,
+    pub(super) index: u32,
 }
 
 /// The memory that records may take.
@@ -82,8 +75,15 @@ pub(super) struct ReadResult {
 #[derive(Debug, Default)]
 pub(super) struct Sender {
     sources: BTreeMap<TopicIdPartition, Source>,
-    targets: BTreeMap<TopicId, Target>,
+    /// The local topics that have had a record to send, after their own names in the other cluster.
+    wanted_topics: BTreeSet<(RemoteTopic, TopicId)>,
+    /// Those of them that were looked up, with the rules for those that store MQTT messages.
+    rules: BTreeMap<TopicId, Option<Arc<ParsedRules>>>,
+    pub(super) remote_names: RemoteNames,
+    targets: BTreeMap<RemoteTopic, Target>,
     destinations: BTreeMap<PartitionPair, Destination>,
+    /// The keys of `destinations`. No set is empty.
+    pairs_by_topic: BTreeMap<RemoteTopic, BTreeSet<PartitionPair>>,
     /// The local partitions that may have something to read, in turn.
     ready: VecDeque<TopicIdPartition>,
     scheduled: Schedule,
@@ -96,7 +96,7 @@ pub(super) struct Sender {
     /// starts at 0.
     producer_partitions: BTreeSet<RemotePartition>,
     /// The local partitions that need a producer. Each new one serves one of them in every remote partition.
-    awaiting_producer: BTreeMap<RemotePartition, BTreeSet<u32>>,
+    awaiting_producer: BTreeMap<RemotePartition, BTreeSet<PartitionPair>>,
     /// When the remote metadata should be fetched.
     metadata_at: Option<Duration>,
     /// The last id of a source or an attempt.
@@ -118,13 +118,20 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub(super) fn add_source(&mut self, key: TopicIdPartition, progress: &PushProgress) {
+    /// `remote_name` is the link's name for the topic of `key` in the other cluster.
+    pub(super) fn add_source(
+        &mut self,
+        key: TopicIdPartition,
+        remote_name: &str,
+        progress: &PushProgress,
+    ) {
         self.serial += 1;
         let id = SourceId {
             partition: key.partition,
             serial: self.serial,
         };
-        let old = self.sources.insert(key, Source::new(id, progress));
+        let source = Source::new(id, self.remote_names.number(remote_name), progress);
+        let old = self.sources.insert(key, source);
         assert!(old.is_none(), "{key:?} is pushed twice");
         self.wake(key);
     }
@@ -132,9 +139,9 @@ impl Sender {
     pub(super) fn remove_source(&mut self, key: TopicIdPartition, now: Duration) {
         let source = self.sources.remove(&key).expect("the source was added");
         self.holder_count -= usize::from(source.held_len > 0);
-        self.remove_destinations(pairs_of(key), now);
+        self.remove_destinations(self.pairs(pairs_of(key)), now);
         if self.sources.range(all_of(key.topic)).next().is_none() {
-            self.forget_topic(key.topic, now);
+            self.remove_topic(key.topic, source.own_topic);
         }
     }
 
@@ -186,35 +193,46 @@ impl Sender {
     ) -> Option<ReadPlan> {
         // One share is left over, for a partition that gets records later.
         let share = self.budget(window) / (self.holder_count + 1);
-        let topic = key.topic;
-        let target = self.targets.get(&topic);
-        let partition_count = target.map_or(0, Target::partition_count);
-        let source = self
-            .sources
-            .get_mut(&key)
-            .filter(|source| !source.is_paused)?;
-        let is_waiting = match source.awaits {
-            Some(Awaited::Topic) => partition_count == 0,
-            Some(Awaited::Partition(index)) => self
-                .destinations
-                .get(&PartitionPair::new(key, index))
-                .is_some_and(|destination| destination.is_blocked),
-            None => false,
+        let is_idle =
+            |it: &&Source| !it.is_paused && it.reading == Reading::Idle && it.held_len <= share;
+        let own_topic = self.sources.get(&key).filter(is_idle)?.own_topic;
+        let target = self.targets.get(&own_topic);
+        let wanted = match self.rules.get(&key.topic) {
+            Some(rules) => Placement {
+                slot_count: (rules.as_ref().and_then(|rules| rules.slot_count()))
+                    .unwrap_or_else(|| target.map_or(0, Target::partition_count)),
+                rules: rules.clone(),
+            },
+            None => Placement::default(),
         };
-        if is_waiting || source.reading != Reading::Idle || source.held_len > share {
-            return None;
-        }
-        if target.is_some_and(|target| source.needs_newer_metadata(target, now)) {
+        let source = self.sources.get_mut(&key).expect("it was found");
+        let own_target = target.filter(|_| wanted.routing_epoch().is_none());
+        if own_target.is_some_and(|target| source.needs_newer_metadata(target, now)) {
             self.request_metadata(now);
             return None;
         }
-        if partition_count > 0 {
+        if wanted.slot_count > 0 {
             // In another cluster, the same producer id belongs to another client.
             let inherited = &mut source.inherited;
             inherited.retain(|_, stored| stored.remote_cluster_id == self.remote_cluster_id);
         }
+        if source.follow(&wanted) {
+            self.remove_destinations(self.pairs(pairs_of(key)), now);
+        }
+        let source = &self.sources[&key];
+        let is_waiting = match source.awaits {
+            Some(Awaited::Topic) => wanted.slot_count == 0,
+            Some(Awaited::Partition(slot)) => {
+                self.destination(key, slot).is_some_and(|it| it.is_blocked)
+            }
+            None => false,
+        };
+        if is_waiting {
+            return None;
+        }
         let bytes_max = (share / 2).clamp(*READ_BYTES.start(), *READ_BYTES.end());
-        let plan = source.plan_read(end, bytes_max, partition_count, now)?;
+        let plan = source.plan_read(end, bytes_max, &wanted, now)?;
+        let source = self.source_mut(key);
         source.reading = Reading::Started;
         self.add_held(key, bytes_max);
         Some(plan)
@@ -245,7 +263,7 @@ impl Sender {
         source.move_cursor(result.end);
         source.awaits = result.needs_topic.then_some(Awaited::Topic);
         if result.needs_topic {
-            self.want_topic(key.topic, now);
+            self.want_placement(key, now);
         }
         for (index, chunk) in result.chunks {
             self.enqueue(key, index, chunk, now);
@@ -282,14 +300,12 @@ impl Sender {
 
     /// Why the remote topic or one of its partitions does not take the records of `key`.
     pub(super) fn problem(&self, key: TopicIdPartition) -> Option<&LinkProblem> {
-        let (source, topic) = (self.sources.get(&key)?, key.topic);
+        let source = self.sources.get(&key)?;
         if source.awaits == Some(Awaited::Topic) {
-            return self.targets.get(&topic)?.problem.as_ref();
+            return self.targets.get(&source.own_topic)?.problem.as_ref();
         }
-        let problems = source.remote_partitions().filter_map(|index| {
-            let destination = self.destinations.get(&PartitionPair::new(key, index))?;
-            Some(&destination.failure.as_ref()?.problem)
-        });
+        let problems = (source.remote_partitions())
+            .filter_map(|slot| Some(&self.destination(key, slot)?.failure.as_ref()?.problem));
         problems.max_by_key(|problem| problem.needs_operator)
     }
 
@@ -306,6 +322,8 @@ impl Sender {
         let blocked = self.destinations.values().map(Destination::blocked_len);
         assert_eq!(blocked.sum::<usize>(), self.blocked_len);
         assert!(self.blocked_len <= self.held_len);
+        let indexed = self.pairs_by_topic.values().map(BTreeSet::len);
+        assert_eq!(indexed.sum::<usize>(), self.destinations.len());
         self.scheduled.check();
     }
 
@@ -322,11 +340,32 @@ impl Sender {
         chunk.is_suspect = stop.is_some_and(|stop| stop.offset == chunk.first);
         source.hold(index, &chunk);
         self.add_held(key, chunk.len());
-        let pair = PartitionPair::new(key, index);
-        self.destinations.entry(pair).or_default();
+        let pair = self.pair(key, index);
+        if !self.destinations.contains_key(&pair) {
+            self.add_destination(pair, Destination::default());
+        }
         self.update(pair, now, |destination, effects| {
             destination.push(chunk, effects);
         });
+    }
+
+    /// The pair for `slot` in the present placement of `key`.
+    fn pair(&mut self, key: TopicIdPartition, slot: u32) -> PartitionPair {
+        let source = &self.sources[&key];
+        let (name, index) = source.placement.partition_of(slot);
+        let topic = name.map_or(source.own_topic, |name| self.remote_names.number(name));
+        PartitionPair {
+            source: key,
+            slot,
+            remote: RemotePartition { topic, index },
+            routing_epoch: source.placement.routing_epoch(),
+        }
+    }
+
+    /// A source has destinations only for its present placement, so a slot has at most one.
+    fn destination(&self, key: TopicIdPartition, slot: u32) -> Option<&Destination> {
+        let (pair, destination) = self.destinations.range(first_pair(key, slot)..).next()?;
+        ((pair.source, pair.slot) == (key, slot)).then_some(destination)
     }
 
     fn add_held(&mut self, key: TopicIdPartition, len: usize) {
@@ -352,5 +391,14 @@ fn all_of(topic: TopicId) -> RangeInclusive<TopicIdPartition> {
 }
 
 fn pairs_of(source: TopicIdPartition) -> RangeInclusive<PartitionPair> {
-    PartitionPair::new(source, 0)..=PartitionPair::new(source, u32::MAX)
+    first_pair(source, 0)..=first_pair(source, u32::MAX)
+}
+
+fn first_pair(source: TopicIdPartition, slot: u32) -> PartitionPair {
+    PartitionPair {
+        source,
+        slot,
+        remote: RemotePartition::default(),
+        routing_epoch: None,
+    }
 }

@@ -18,6 +18,7 @@ use highwater_runtime::{Backoff, interval, warn};
 use highwater_types::{Link, LinkDirection, Offset, ProducerIdAndEpoch, TopicId};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 
+use self::metadata::{Lookup, RemoteRouting};
 use super::admin::{self, ProducerIdError};
 use super::arrival::{Arrival, Query};
 use super::chunk::Chunk;
@@ -27,7 +28,7 @@ use super::outcome::{Cause, Failure, Outcome};
 use super::pipeline::{Ceiling, Pipeline};
 use super::produce::{self, ACK_TIMEOUT, SentBatch};
 use super::request_limit::{self, RequestLimits};
-use super::sender::{PartitionPair, Sender};
+use super::sender::{PartitionPair, RemotePartition, Sender};
 use crate::context::LinkContext;
 use crate::remote::{Remote, RemoteError, RemoteView};
 
@@ -38,7 +39,6 @@ pub(super) struct Session {
     remote: Rc<Remote>,
     /// From the last successful lookup. It connects to no other cluster.
     client: Option<Rc<Client>>,
-    prefix: String,
     codec: Codec,
     /// As far as is known.
     accepted_codecs: &'static [Codec],
@@ -84,7 +84,7 @@ pub(super) struct Request {
 
 /// The completion of a call.
 pub(super) enum Event {
-    Refreshed(Vec<(TopicId, String)>, Result<RemoteView, RemoteError>),
+    Refreshed(Lookup, Result<(RemoteView, RemoteRouting), RemoteError>),
     Created(BTreeMap<TopicId, LinkProblem>),
     ProducerId(Result<ProducerIdAndEpoch, ProducerIdError>),
     Connected(i32, Result<Connection, ClientError>),
@@ -98,7 +98,7 @@ pub(super) enum Event {
 
 impl Session {
     pub(super) fn new(context: &Arc<LinkContext>, link: Arc<Link>) -> Self {
-        let LinkDirection::Push { prefix, codec, .. } = link.definition.direction.clone() else {
+        let LinkDirection::Push { codec, .. } = link.definition.direction else {
             unreachable!("the direction of a link never changes")
         };
         Self {
@@ -106,7 +106,6 @@ impl Session {
             link,
             remote: Rc::new(Remote::new(context)),
             client: None,
-            prefix,
             codec: Codec::from_wire(codec.into()).unwrap_or(Codec::None),
             renamed: BTreeSet::new(),
             accepted_codecs: &Codec::ALL,
@@ -120,11 +119,6 @@ impl Session {
             is_creating: false,
             creation_problems: BTreeMap::new(),
         }
-    }
-
-    /// The name of the remote topic to which `topic` is pushed.
-    pub(super) fn remote_name(&self, topic: &str) -> String {
-        format!("{}{topic}", self.prefix)
     }
 
     /// Why the other cluster as a whole cannot be used.
@@ -173,9 +167,7 @@ impl Session {
                 Some(RemoteBroker {
                     connection: None, ..
                 }) => {}
-                Some(broker) if broker.is_usable(now) => {
-                    times.extend(self.send(id, sender, names, now))
-                }
+                Some(broker) if broker.is_usable(now) => times.extend(self.send(id, sender, now)),
                 Some(broker) if !broker.pipeline.is_idle() => {}
                 _ => self.connect(id, sender, now),
             }
@@ -234,15 +226,18 @@ impl Session {
     }
 
     /// Starts the lookups that `sender` has begun at the connected broker `id`, one for each remote partition.
-    fn start_lookups(&mut self, id: i32, sender: &mut Sender, names: &BTreeMap<TopicId, String>) {
+    fn start_lookups(&mut self, id: i32, sender: &mut Sender) {
         let mut partitions = BTreeMap::<_, Vec<_>>::new();
         for (pair, query) in sender.lookups.drain(..) {
-            let queries = partitions.entry((pair.topic, pair.remote)).or_default();
+            let queries = partitions.entry(pair.remote).or_default();
             queries.push((pair, query));
         }
-        for ((topic, index), queries) in partitions {
+        for (RemotePartition { topic, index }, queries) in partitions {
             let connection = self.broker(id).connection.clone().expect("it is connected");
-            let (context, topic) = (Arc::clone(&self.context), self.remote_name(&names[&topic]));
+            let (context, topic) = (
+                Arc::clone(&self.context),
+                sender.remote_names.name(topic).to_owned(),
+            );
             self.spawn(async move {
                 let results = lookup::run(&context, &connection, (&topic, index), queries).await;
                 Event::LookedUp(topic, results)
@@ -279,13 +274,7 @@ impl Session {
     }
 
     /// Starts the next request to the connected broker `id`, or returns when that is allowed.
-    fn send(
-        &mut self,
-        id: i32,
-        sender: &mut Sender,
-        names: &BTreeMap<TopicId, String>,
-        now: Duration,
-    ) -> Option<Duration> {
+    fn send(&mut self, id: i32, sender: &mut Sender, now: Duration) -> Option<Duration> {
         let pipeline = self.broker(id).pipeline;
         let (delay, allowance) = self.context.rate_allowance();
         if !pipeline.has_room() || !delay.is_zero() {
@@ -295,17 +284,19 @@ impl Session {
             (pipeline.request_len_max.min(allowance)).min(self.request_ceiling.len_max(now));
         sender.wall_ms = self.context.runtime().wall_ms();
         let (attempts, is_partial) = sender.next_request(id, len_max, now);
-        self.start_lookups(id, sender, names);
+        self.start_lookups(id, sender);
         if attempts.is_empty() {
             return None;
         }
         let chunks = attempts.iter().flat_map(|(_, attempt)| &attempt.chunks);
         let len = chunks.map(Chunk::len).sum();
-        let attempts = Vec::from_iter(
-            attempts
-                .into_iter()
-                .map(|(pair, attempt)| (pair, self.remote_name(&names[&pair.topic]), attempt)),
-        );
+        let attempts = Vec::from_iter(attempts.into_iter().map(|(pair, attempt)| {
+            (
+                pair,
+                sender.remote_names.name(pair.remote.topic).to_owned(),
+                attempt,
+            )
+        }));
         self.broker(id).pipeline.on_encoding(len, is_partial);
         self.refresh_if_old(sender, now);
         let (codec, renamed) = (self.codec, self.renamed.clone());
@@ -358,7 +349,7 @@ impl Session {
             partitions.map(|partition| ((topic.name.as_str(), partition.index), partition))
         }));
         for batch in &request.batches {
-            let key = (batch.topic.as_str(), batch.pair.remote.cast_signed());
+            let key = (batch.topic.as_str(), batch.pair.remote.index.cast_signed());
             let partition = partitions.get(&key).copied();
             if partition.is_some_and(|response| produce::rejects_codec(batch, response)) {
                 // The codecs are numbered by age, and a server that lacks one lacks the younger ones.
@@ -367,7 +358,7 @@ impl Session {
                 self.replace_codec(batch.codec);
             }
             if partition.is_some_and(produce::rejects_publisher) {
-                self.renamed.insert(batch.pair.topic);
+                self.renamed.insert(batch.pair.source.topic);
             }
             let outcome = produce::outcome(batch, partition);
             if outcome == Outcome::Acknowledged {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_types::{Offset, ProducerBatches, PushProgress, plant};
+use highwater_types::{EarlierPlacement, Offset, ProducerBatches, PushProgress, plant};
 
 use super::chunk::{Chunk, SourceId};
-use super::target::Target;
+use super::placement::Placement;
+use super::target::{RemoteTopic, Target};
 
 /// How long a broker of the other cluster is assumed to need until it knows of added partitions.
 const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
@@ -18,10 +19,12 @@ const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
 ///  ...done... | acknowledged or in memory | dropped, or acknowledged | never read
 /// ```
 /// The cursor moves back when records are dropped from memory. The next read then omits those that
-/// `ranges` shows to be in memory or acknowledged.
+/// `ranges` shows to be in memory or acknowledged. A remote partition is a slot of `placement`.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) id: SourceId,
+    /// The link's name for its topic in the other cluster.
+    pub(super) own_topic: RemoteTopic,
     /// As of the last [`Source::advance`]: every record below it is acknowledged or counted.
     pub(super) position: Offset,
     /// Where the next read starts.
@@ -32,9 +35,11 @@ pub(super) struct Source {
     /// By remote partition: the batches of an earlier leader, until their records are read. No other
     /// record is read before them.
     pub(super) inherited: BTreeMap<u32, ProducerBatches>,
-    /// The remote partition count to which `ranges`, `inherited` and `stop` refer.
-    partition_count: u32,
-    /// Since when the metadata has shown fewer remote partitions than `partition_count`.
+    /// What `ranges`, `inherited` and `stop` refer to. It changes only while no record is in memory.
+    pub(super) placement: Placement,
+    /// What was acknowledged above `position` in earlier placements.
+    earlier: Vec<Acknowledged>,
+    /// Since when the metadata has shown fewer remote partitions than `placement` has.
     fewer_partitions_since: Option<Duration>,
     pub(super) stop: Option<Stop>,
     /// The cause for which rejected records are skipped at once, and the offset at which that ends.
@@ -60,6 +65,13 @@ struct SentRange {
     held_count: usize,
 }
 
+/// By remote partition of `placement`: the offset below which all its records were acknowledged.
+#[derive(Clone, Debug)]
+pub(super) struct Acknowledged {
+    pub(super) placement: Placement,
+    pub(super) ends: BTreeMap<u32, Offset>,
+}
+
 /// The lowest record that the other cluster rejects.
 #[derive(Clone, Debug)]
 pub(super) struct Stop {
@@ -71,9 +83,10 @@ pub(super) struct Stop {
 }
 
 impl Stop {
-    /// `reason` without the sizes, offsets and timestamps that differ between records.
+    /// `reason` without the sizes, offsets, timestamps and final quoted name that differ between records.
     pub(super) fn cause(&self) -> String {
-        self.reason.replace(|it: char| it.is_ascii_digit(), "")
+        let before_name = self.reason.split('"').next().unwrap_or_default();
+        before_name.replace(|it: char| it.is_ascii_digit(), "")
     }
 }
 
@@ -99,8 +112,11 @@ pub(super) struct ReadPlan {
     pub(super) from: Offset,
     pub(super) end: Offset,
     pub(super) bytes_max: usize,
-    /// 0 while the remote topic is unknown. The read then ends before the first record to be sent.
-    pub(super) partition_count: u32,
+    /// Without slots while the remote topic is unknown. The read then ends before the first record to be
+    /// sent.
+    pub(super) placement: Placement,
+    /// The records that these cover are omitted.
+    pub(super) earlier: Vec<Acknowledged>,
     /// By remote partition: the records below this offset are omitted.
     pub(super) taken: BTreeMap<u32, Offset>,
     /// By remote partition: the end of its inherited batches. If there are any, the read returns only
@@ -111,12 +127,25 @@ pub(super) struct ReadPlan {
 }
 
 impl ReadPlan {
-    /// Whether the read returns the record at `offset`, which is for `remote_partition`.
-    pub(super) fn includes(&self, remote_partition: u32, offset: Offset) -> bool {
-        let is_below = |ends: &BTreeMap<u32, Offset>| {
-            ends.get(&remote_partition).is_some_and(|end| offset < *end)
-        };
-        !is_below(&self.taken) && (self.inherited.is_empty() || is_below(&self.inherited))
+    /// The remote partition of the record at `offset`, if the read returns it. `buffer` is scratch space.
+    pub(super) fn place(
+        &self,
+        offset: Offset,
+        key: Option<&[u8]>,
+        buffer: &mut Vec<u8>,
+    ) -> Option<u32> {
+        let mut slot_in =
+            |placement: &Placement| placement.slot_of(key, self.source.partition, buffer);
+        let is_below =
+            |ends: &BTreeMap<u32, Offset>, slot| ends.get(&slot).is_some_and(|end| offset < *end);
+        let was_sent = self
+            .earlier
+            .iter()
+            .any(|it| is_below(&it.ends, slot_in(&it.placement)));
+        plant!("link-forgets-earlier-placement" => let was_sent = false);
+        let slot = slot_in(&self.placement);
+        let is_wanted = self.inherited.is_empty() || is_below(&self.inherited, slot);
+        (is_wanted && !was_sent && !is_below(&self.taken, slot)).then_some(slot)
     }
 }
 
@@ -129,8 +158,15 @@ pub(super) enum SkipError {
 }
 
 impl Source {
-    pub(super) fn new(id: SourceId, progress: &PushProgress) -> Self {
+    pub(super) fn new(id: SourceId, own_topic: RemoteTopic, progress: &PushProgress) -> Self {
         let position = progress.position;
+        let load = |count, rules: &Option<_>| {
+            Placement::load(count, rules.as_ref()).expect("only valid rules are stored")
+        };
+        let earlier = progress.earlier.iter().map(|stored| Acknowledged {
+            placement: load(stored.remote_partition_count, &stored.rules),
+            ends: stored.acknowledged.clone(),
+        });
         let ranges = progress.acknowledged.iter().map(|(partition, end)| {
             let range = SentRange {
                 acknowledged: *end,
@@ -141,12 +177,14 @@ impl Source {
         });
         Self {
             id,
+            own_topic,
             position,
             cursor: position,
             read_end: progress_end(progress),
             ranges: ranges.collect(),
             inherited: progress.unacknowledged.clone(),
-            partition_count: progress.remote_partition_count,
+            placement: load(progress.remote_partition_count, &progress.rules),
+            earlier: earlier.collect(),
             fewer_partitions_since: None,
             stop: None,
             skipped_cause: None,
@@ -171,6 +209,8 @@ impl Source {
         );
         self.position = position;
         self.ranges.retain(|_, range| range.end > position);
+        self.earlier
+            .retain(|it| it.ends.values().any(|end| *end > position));
         self.stop.take_if(|stop| stop.offset < position);
         self.check();
     }
@@ -192,43 +232,79 @@ impl Source {
     /// which an earlier leader has sent records. If it still lacks them later, it was created again.
     pub(super) fn needs_newer_metadata(&mut self, target: &Target, now: Duration) -> bool {
         let has_sent = !self.ranges.is_empty() || !self.inherited.is_empty();
-        if !has_sent || !(1..self.partition_count).contains(&target.partition_count()) {
+        if !has_sent || !self.has_lost_partitions(target.partition_count()) {
             self.fewer_partitions_since = None;
             return false;
         }
         target.updated_at < *self.fewer_partitions_since.get_or_insert(now) + METADATA_LAG_MAX
     }
 
-    /// Plans a read below `end` for a remote topic with `partition_count` partitions.
-    pub(super) fn plan_read(
-        &mut self,
-        mut end: Offset,
-        bytes_max: usize,
-        partition_count: u32,
-        now: Duration,
-    ) -> Option<ReadPlan> {
+    /// Whether its one remote topic had more than `partition_count` partitions.
+    fn has_lost_partitions(&self, partition_count: u32) -> bool {
+        self.placement.routing_epoch().is_none()
+            && (1..self.placement.slot_count).contains(&partition_count)
+    }
+
+    /// Changes to the placement `wanted` if it can. A key may move to another remote partition only after its
+    /// earlier records are acknowledged. Returns whether it has changed.
+    pub(super) fn follow(&mut self, wanted: &Placement) -> bool {
         self.advance();
-        if (1..self.partition_count).contains(&partition_count) {
+        self.inherited
+            .retain(|_, stored| batches_end(stored) > self.cursor);
+        if wanted.slot_count == 0 || *wanted == self.placement {
+            return false;
+        }
+        if wanted.routing_epoch().is_none() && self.has_lost_partitions(wanted.slot_count) {
             // The topic was created again, so what the earlier one has acknowledged is gone anyway.
             assert_eq!(self.position, self.cursor, "chunks outlive their topic");
             self.ranges.clear();
             self.inherited.clear();
             self.stop = None;
         }
-        self.inherited
-            .retain(|_, stored| batches_end(stored) > self.cursor);
-        let inherited = self.inherited.iter().filter(|_| partition_count > 0);
+        let is_held = self.ranges.values().any(|range| range.held_count > 0);
+        let is_unfinished = !self.ranges.is_empty() || self.stop.is_some();
+        if is_held || !self.inherited.is_empty() || is_unfinished && self.may_finish_before(wanted)
+        {
+            return false;
+        }
+        let ranges = std::mem::take(&mut self.ranges).into_iter();
+        let finished = Acknowledged {
+            placement: std::mem::replace(&mut self.placement, wanted.clone()),
+            ends: ranges
+                .map(|(slot, range)| (slot, range.acknowledged))
+                .collect(),
+        };
+        self.earlier
+            .extend(Some(finished).filter(|it| !it.ends.is_empty()));
+        (self.stop, self.awaits) = (None, None);
+        true
+    }
+
+    /// Whether the records that were read can still be sent as they were placed. The other cluster accepts
+    /// its own rules only in their routing epoch.
+    fn may_finish_before(&self, wanted: &Placement) -> bool {
+        self.placement
+            .routing_epoch()
+            .or(wanted.routing_epoch())
+            .is_none()
+    }
+
+    /// Plans a read below `end`, after [`Source::follow`] with the same `wanted`.
+    pub(super) fn plan_read(
+        &self,
+        mut end: Offset,
+        bytes_max: usize,
+        wanted: &Placement,
+        now: Duration,
+    ) -> Option<ReadPlan> {
+        let is_known = wanted.slot_count > 0;
+        let inherited = self.inherited.iter().filter(|_| is_known);
         let inherited =
             BTreeMap::from_iter(inherited.map(|(index, stored)| (*index, batches_end(stored))));
         if let Some(last) = inherited.values().max() {
             end = *last;
-        } else if partition_count != self.partition_count && partition_count > 0 {
-            if self.ranges.is_empty() && self.stop.is_none() {
-                self.partition_count = partition_count;
-            } else {
-                // A key may move to an added partition only after its earlier records are acknowledged.
-                end = end.min(self.read_end);
-            }
+        } else if is_known && *wanted != self.placement {
+            end = end.min(self.may_finish_before(wanted).then_some(self.read_end)?);
         }
         if let Some(stop) = &self.stop {
             end = end.min(stop.offset.plus(u64::from(now >= stop.retry_at)));
@@ -239,7 +315,8 @@ impl Source {
             from: self.cursor,
             end,
             bytes_max,
-            partition_count: partition_count.min(self.partition_count),
+            placement: if is_known { &self.placement } else { wanted }.clone(),
+            earlier: self.earlier.clone(),
             taken: taken.collect(),
             inherited,
             read_end: self.read_end,
@@ -351,12 +428,22 @@ impl Source {
             .iter()
             .map(|(index, range)| (*index, range.acknowledged))
             .filter(|(_, end)| *end > position && is_interrupted);
+        let acknowledged = BTreeMap::from_iter(acknowledged);
+        // The rules are large, and mean nothing without these.
+        let has_slots = !acknowledged.is_empty() || !unacknowledged.is_empty();
+        let earlier = self.earlier.iter().map(|it| EarlierPlacement {
+            rules: it.placement.stored_rules(),
+            remote_partition_count: it.placement.slot_count,
+            acknowledged: it.ends.clone(),
+        });
         PushProgress {
             position,
             last_epoch: None,
-            acknowledged: acknowledged.collect(),
+            acknowledged,
             unacknowledged,
-            remote_partition_count: self.partition_count,
+            remote_partition_count: self.placement.slot_count,
+            rules: self.placement.stored_rules().filter(|_| has_slots),
+            earlier: earlier.collect(),
             missed_count: self.missed_count,
             skipped_count: self.skipped_count,
         }
@@ -375,7 +462,7 @@ impl Source {
     fn check(&self) {
         assert!(self.cursor <= self.read_end, "{self:?}");
         for (index, range) in &self.ranges {
-            assert!(*index < self.partition_count, "{self:?}");
+            assert!(*index < self.placement.slot_count, "{self:?}");
             assert!(range.end <= self.read_end, "{self:?}");
             assert_eq!(range.held_count > 0, range.acknowledged < range.end);
         }
@@ -384,7 +471,11 @@ impl Source {
 
 /// The offset after the last record that `progress` says anything about.
 pub(super) fn progress_end(progress: &PushProgress) -> Offset {
-    let ends = progress.acknowledged.values().copied();
+    let earlier = progress
+        .earlier
+        .iter()
+        .flat_map(|it| it.acknowledged.values());
+    let ends = progress.acknowledged.values().chain(earlier).copied();
     ends.chain(progress.unacknowledged.values().map(batches_end))
         .fold(progress.position, Offset::max)
 }

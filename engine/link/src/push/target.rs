@@ -1,5 +1,6 @@
-//! What is known about the remote topic to which one local topic is pushed.
+//! What is known about the remote topics to which records are pushed.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_protocol_admin::links::LinkProblem;
@@ -10,6 +11,33 @@ use uuid::Uuid;
 pub(super) const NO_LEADER: i32 = -1;
 /// The most bytes of a batch before compression. It fits Kafka's default `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = 1_000_000;
+
+/// The number of a name in [`RemoteNames`]. Mapping rules can send several local topics to one remote topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RemoteTopic(u32);
+
+/// The names of the remote topics that a link has used on this broker.
+#[derive(Debug, Default)]
+pub(super) struct RemoteNames {
+    names: Vec<String>,
+    numbers: BTreeMap<String, RemoteTopic>,
+}
+
+impl RemoteNames {
+    pub(super) fn number(&mut self, name: &str) -> RemoteTopic {
+        if let Some(known) = self.numbers.get(name) {
+            return *known;
+        }
+        let new = RemoteTopic(self.names.len() as u32);
+        self.names.push(name.to_owned());
+        self.numbers.insert(name.to_owned(), new);
+        new
+    }
+
+    pub(super) fn name(&self, topic: RemoteTopic) -> &str {
+        &self.names[topic.0 as usize]
+    }
+}
 
 /// A remote topic. It is looked up once there is a record for it.
 #[derive(Debug)]

@@ -102,6 +102,65 @@ pub(super) fn level_3_records() -> Vec<MetadataRecord> {
             at_ms: 3,
         },
     ]
+    .into_iter()
+    .chain(site_records(link, topic))
+    .collect()
+}
+
+/// The records of a link with `--down` and mapping rules, and those of its other cluster.
+fn site_records(link: LinkId, topic: TopicId) -> [MetadataRecord; 3] {
+    let direction = LinkDirection::Push {
+        prefix: String::new(),
+        codec: 3,
+        drops_oldest: true,
+        down: vec!["cmd/#".to_owned()],
+    };
+    let rules = highwater_types::PlacementRules {
+        text: "a/# -> t".to_owned(),
+        routing_epoch: Some(highwater_types::RoutingEpoch(1)),
+        topics: vec![("t".to_owned(), 2)],
+    };
+    let earlier = highwater_types::EarlierPlacement {
+        rules: None,
+        remote_partition_count: 3,
+        acknowledged: [(1, Offset(4))].into(),
+    };
+    let stored = StoredProgress {
+        leader_epoch: LeaderEpoch(5),
+        sequence: 6,
+        progress: LinkProgress::Push(PushProgress {
+            rules: Some(rules),
+            earlier: vec![earlier],
+            ..PushProgress::default()
+        }),
+    };
+    let key = |user: &str| highwater_types::SiteKey {
+        user: user.to_owned(),
+        link: LinkId(7),
+    };
+    let site = highwater_types::Site {
+        report: highwater_types::SiteReport {
+            cluster_id: "c".to_owned(),
+            link_name: "hq".to_owned(),
+            version: "v".to_owned(),
+            takes_commands: true,
+            is_blocked: false,
+            lag_records: Some(8),
+            lag_ms: 9,
+        },
+        address: "192.0.2.1".to_owned(),
+        contact_ms: 10,
+    };
+    [
+        link_changed(link, direction),
+        MetadataRecord::LinkProgressed {
+            link,
+            partitions: vec![(TopicIdPartition::new(topic, 1), stored)],
+        },
+        MetadataRecord::SitesChanged {
+            changes: vec![(key("a"), Some(site)), (key("b"), None)],
+        },
+    ]
 }
 
 pub(super) fn other_records() -> Vec<MetadataRecord> {
@@ -389,6 +448,7 @@ pub(super) fn link_records() -> Vec<MetadataRecord> {
         remote_partition_count: 6,
         missed_count: 7,
         skipped_count: 8,
+        ..PushProgress::default()
     });
     let stops = [
         None,
@@ -414,6 +474,7 @@ pub(super) fn link_records() -> Vec<MetadataRecord> {
         prefix: "p.".to_owned(),
         codec: 4,
         drops_oldest: false,
+        down: Vec::new(),
     };
     let mirrors = LinkDirection::Pull {
         groups: NamePatterns::parse("g*"),

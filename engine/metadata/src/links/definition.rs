@@ -9,6 +9,8 @@ use highwater_types::{
 };
 
 use crate::bridges::{is_valid_name, parse_address};
+use crate::mapping::filter;
+use crate::sites::SITES_MAX;
 use crate::state::check_topic_name;
 
 /// Every link has its own connections and buffers on each broker.
@@ -17,6 +19,7 @@ pub(crate) const LINKS_MAX: usize = 100;
 const LIST_BYTES_MAX: usize = 64 << 10;
 /// The limit on all certificates and credentials together. A system's CA bundle has about 250 KB.
 const LOGIN_BYTES_MAX: usize = 512 << 10;
+const DOWN_FILTERS_MAX: usize = 100;
 const OPTION: &str = "--client-config";
 /// The attribute of zstd, the last codec.
 const CODEC_MAX: u8 = 4;
@@ -41,6 +44,9 @@ pub enum LinkError {
     /// The cluster has the maximum number of links.
     #[error("the cluster has {LINKS_MAX} links, which is the maximum: remove one first")]
     TooMany,
+    /// The cluster knows the maximum number of sites.
+    #[error("the cluster has {SITES_MAX} sites, which is the maximum: use `highwater link forget`")]
+    TooManySites,
     /// The stored progress would be wrong after the change.
     #[error("{0} of a link cannot be changed: remove the link, and add a new one")]
     Immutable(&'static str),
@@ -87,7 +93,19 @@ pub fn check_definition(definition: &LinkDefinition) -> Result<(), LinkError> {
         "it must be at least 1",
     )?;
     match &definition.direction {
-        LinkDirection::Push { prefix, codec, .. } => {
+        LinkDirection::Push {
+            prefix,
+            codec,
+            down,
+            ..
+        } => {
+            let is_filter = |text: &String| filter::is_valid(text) && !filter::is_reserved(text);
+            require(
+                down.iter().all(is_filter) && down.len() <= DOWN_FILTERS_MAX && fits(down),
+                "--down",
+                "list up to 100 MQTT topic filters with commas. + must be a whole level, # the whole \
+                 last level, and $SYS, $share and $replay cannot come down",
+            )?;
             require(
                 check_topic_name(&format!("{prefix}t")).is_ok() && !prefix.starts_with("__"),
                 "--prefix",
@@ -118,6 +136,8 @@ pub fn check_level(definition: &LinkDefinition, level: ClusterLevel) -> Result<(
         "ssl.enabled.protocols without TLSv1.2",
         rule,
     )?;
+    let has_down = !definition.down().is_empty();
+    require(!has_down || level >= ClusterLevel::SITES, "--down", rule)?;
     let keeps_oldest = !definition.drops_oldest();
     require(
         keeps_oldest || level >= ClusterLevel::KNOWN_READERS,

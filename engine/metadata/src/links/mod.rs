@@ -184,15 +184,8 @@ impl Links {
                     continue;
                 };
                 let end = end_of(TopicIdPartition::new(*topic, *index));
-                if push.position > end {
-                    (push.position, push.last_epoch) = (end, None);
-                }
-                push.acknowledged.retain(|_, offset| {
-                    *offset = end.min(*offset);
-                    *offset > push.position
-                });
-                push.unacknowledged
-                    .retain(|_, sent| sent.batches.iter().all(|batch| batch.end <= end));
+                push.last_epoch.take_if(|_| push.position > end);
+                push.truncate_to(end);
             }
         }
     }

@@ -34,6 +34,7 @@ fn push() -> LinkDefinition {
             prefix: String::new(),
             codec: 0,
             drops_oldest: false,
+            down: Vec::new(),
         },
         bytes_per_s_max: None,
         login: LinkLogin {

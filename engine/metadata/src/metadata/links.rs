@@ -8,6 +8,7 @@ use highwater_types::{Link, LinkDefinition, LinkId, StoredProgress, TopicId, Top
 use super::{CommitError, Metadata};
 use crate::links::{LinkError, SentLimits};
 use crate::settings::Configs;
+use crate::sites::SiteChanges;
 use crate::state_machine::Draft;
 use crate::{MetadataRecord, MetadataState};
 
@@ -125,6 +126,21 @@ impl Metadata {
                 let layers = state.layers(self.broker(), self.statics());
                 let records = state.copy_group_configs(group, configs, &layers).records;
                 draft.add_all(records);
+            }
+            Ok(())
+        };
+        self.run(command).await
+    }
+
+    /// Stores the reports of sites, and forgets sites. A new site is left out if there is no room.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn change_sites(&self, changes: &SiteChanges) -> Result<(), CommitError<Infallible>> {
+        let command = |draft: &mut Draft<'_>| {
+            let changes = draft.state().sites().effective(changes);
+            if !changes.is_empty() {
+                draft.add(MetadataRecord::SitesChanged { changes });
             }
             Ok(())
         };

@@ -285,6 +285,7 @@ impl MetadataState {
             MetadataRecord::LinkProgressed { link, partitions } => {
                 self.apply_progress(*link, partitions)?;
             }
+            MetadataRecord::SitesChanged { changes } => self.sites.apply(changes),
             MetadataRecord::LinkPaused { id } => {
                 self.links.get(*id).ok_or(Inconsistent::UnknownLink)?;
                 self.links.pause(*id);
@@ -394,6 +395,7 @@ impl MetadataState {
         records.extend(self.sealed.records());
         records.extend(self.remote.records());
         records.extend(self.links.records());
+        records.extend(self.sites.record());
         records.extend(
             self.rebalance
                 .clone()

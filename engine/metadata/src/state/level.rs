@@ -99,6 +99,10 @@ impl MetadataRecord {
             Self::UserRecreated { .. } => Some(ClusterLevel::CHANGED_USERS),
             Self::FenceEpochChanged { .. } => Some(ClusterLevel::FENCED_CONNECTIONS),
             Self::ReaderLossesChanged { .. } => Some(ClusterLevel::KNOWN_READERS),
+            Self::SitesChanged { .. } => Some(ClusterLevel::SITES),
+            Self::LinkChanged { link } if !link.definition.down().is_empty() => {
+                Some(ClusterLevel::SITES)
+            }
             Self::LinkChanged { link } if link.definition.drops_oldest() => {
                 Some(ClusterLevel::KNOWN_READERS)
             }
@@ -107,8 +111,9 @@ impl MetadataRecord {
             }
             Self::LinkProgressed { partitions, .. } => partitions
                 .iter()
-                .any(|(_, stored)| {
-                    matches!(&stored.progress, LinkProgress::Pull(pull) if pull.needs_level_3())
+                .any(|(_, stored)| match &stored.progress {
+                    LinkProgress::Push(push) => push.needs_level_3(),
+                    LinkProgress::Pull(pull) => pull.needs_level_3(),
                 })
                 .then_some(ClusterLevel::WHOLE_COPIES),
             Self::TestingMarker => Some(ClusterLevel::TESTING),

@@ -18,6 +18,12 @@ impl MetadataState {
         &self.links
     }
 
+    /// The sites that push to this cluster.
+    #[must_use]
+    pub fn sites(&self) -> &crate::sites::Sites {
+        &self.sites
+    }
+
     /// The local topics that `link` pushes or mirrors, sorted by name.
     pub fn linked_topics<'a>(&'a self, link: &'a Link) -> impl Iterator<Item = &'a Arc<Topic>> {
         self.topics().filter(|topic| self.is_linked(link, topic))

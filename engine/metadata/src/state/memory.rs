@@ -17,6 +17,7 @@ const PARTITION_BYTES: usize = 384;
 const REPLICA_BYTES: usize = 4_096;
 const SEGMENT_BYTES: usize = 128;
 const LINK_PROGRESS_BYTES: usize = 384;
+const SITE_BYTES: usize = 512;
 const SETTING_BYTES: usize = 192;
 const ENTRY_BYTES: usize = 512;
 const CREDENTIAL_BYTES: usize = 1_536;
@@ -59,6 +60,7 @@ impl MetadataState {
         let quotas = self.quotas.iter().map(|(entity, _)| quota_bytes(entity));
         *bytes.entry(&cluster).or_default() += users.chain(acls).chain(quotas).sum::<usize>();
         *bytes.entry(&cluster).or_default() += self.links.progress_count() * LINK_PROGRESS_BYTES;
+        *bytes.entry(&cluster).or_default() += self.sites.iter().len() * SITE_BYTES;
 
         let mut usage = FairUsage::new(MemoryKind::Metadata.resource());
         for (owner, bytes) in bytes {

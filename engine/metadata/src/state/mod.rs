@@ -128,6 +128,7 @@ pub struct MetadataState {
     sealed: Sealed,
     remote: remote::RemoteState,
     links: Links,
+    sites: crate::sites::Sites,
     pub(crate) rebalance: Option<Arc<Rebalance>>,
     pub(crate) replication_targets: Arc<ReplicationTargets>,
     pub(crate) decommissioned: BTreeSet<BrokerId>,

@@ -322,6 +322,11 @@ pub enum MetadataRecord {
         /// They replace the earlier ones.
         limits: crate::links::SentLimits,
     },
+    /// Sites have reported, or were forgotten.
+    SitesChanged {
+        /// The sites.
+        changes: crate::sites::SiteChanges,
+    },
 }
 
 impl MetadataRecord {
@@ -362,6 +367,7 @@ impl MetadataRecord {
             | Self::FenceEpochChanged { .. }
             | Self::ReaderLossesChanged { .. }
             | Self::LinkPaused { .. }
+            | Self::SitesChanged { .. }
             | Self::LinkLimitsSent { .. }
             | Self::DeadLetterAuthorChanged { .. }
             | Self::TestingMarker

@@ -15,6 +15,7 @@ pub mod link_summary;
 pub mod links;
 mod requests;
 mod secrets;
+pub mod sites;
 
 use bytes::Bytes;
 use highwater_protocol_peer::{

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_types::{LinkDefinition, LinkDirection, NamePatterns};
 use serde::Serialize;
 
-use crate::links::{BrokerLinkStatus, LinkProblem, LinkStatus, PAUSED, PartitionLinkStatus};
+use crate::links::{
+    BrokerLinkStatus, DOWN, LinkProblem, LinkStatus, PAUSED, PartitionLinkStatus, SUBSCRIBED,
+};
 
 /// The state of a link. If several apply, it is the last of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,17 +51,19 @@ pub enum Subject<'a> {
     Partition(&'a str, u32),
     /// A whole topic.
     Topic(&'a str),
+    /// The commands of `--down`.
+    Commands,
     /// A consumer group.
     Group(&'a str),
 }
 
 impl<'a> Subject<'a> {
-    /// The topic, unless the subject is a group.
+    /// The topic, if the subject has one.
     #[must_use]
     pub fn topic(self) -> Option<&'a str> {
         match self {
             Self::Partition(topic, _) | Self::Topic(topic) => Some(topic),
-            Self::Group(_) => None,
+            Self::Commands | Self::Group(_) => None,
         }
     }
 }
@@ -69,6 +73,7 @@ impl std::fmt::Display for Subject<'_> {
         match self {
             Self::Partition(topic, index) => write!(f, "{topic}-{index}"),
             Self::Topic(topic) => write!(f, "topic {topic}"),
+            Self::Commands => f.write_str("commands"),
             Self::Group(group) => write!(f, "group {group}"),
         }
     }
@@ -173,7 +178,9 @@ impl LinkStatus {
             report
                 .partitions
                 .retain(|partition| sees_topic(&partition.topic));
-            report.topic_problems.retain(|(topic, _)| sees_topic(topic));
+            report
+                .topic_problems
+                .retain(|(topic, _)| topic == DOWN || sees_topic(topic));
             report.groups.retain(|status| sees_group(&status.group));
         }
         restrict_patterns(&mut self.definition.topics, sees_topic);
@@ -218,6 +225,10 @@ pub fn describe_definition(definition: &LinkDefinition) -> String {
         text += &format!(", rate={rate}");
     }
     text += &format!(", topics={topics}");
+    if !definition.down().is_empty() {
+        let filters = definition.down().join(",");
+        text += &format!(", down={}", highwater_types::escaped(&filters, &[]));
+    }
     if let LinkDirection::Pull { groups, .. } = &definition.direction {
         text += &format!(", groups={groups}");
     }
@@ -274,7 +285,11 @@ fn problems<'a>(
         Some((subject, status.problem.as_ref()?))
     });
     let topics = reports.iter().flat_map(|report| &report.topic_problems);
-    let of_topics = topics.map(|(topic, problem)| (Subject::Topic(topic), problem));
+    let topics = topics.filter(|(topic, it)| topic != DOWN || !it.message.starts_with(SUBSCRIBED));
+    let of_topics = topics.map(|(topic, problem)| match topic.as_str() {
+        DOWN => (Subject::Commands, problem),
+        _ => (Subject::Topic(topic), problem),
+    });
     let groups = reports.iter().flat_map(|report| &report.groups);
     let of_groups =
         groups.filter_map(|status| Some((Subject::Group(&status.group), status.problem.as_ref()?)));

@@ -7,6 +7,23 @@ use highwater_types::{BrokerId, CopyMethod, LinkDefinition, Offset, Omission};
 pub const PAUSED: &str = "the link is paused, because it was restored from a backup. Once the original \
     cluster no longer runs it, use `highwater link resume`";
 
+/// Stands for the commands of a link in [`BrokerLinkStatus::topic_problems`]. No topic can have this name.
+pub const DOWN: &str = "(--down)";
+
+/// Starts the entry for [`DOWN`] that is no problem. The filters follow.
+pub(crate) const SUBSCRIBED: &str = "subscribed to ";
+
+/// The state of the commands of a link on one broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CommandsState {
+    /// Another broker takes them, or none.
+    Stopped,
+    /// The other cluster has confirmed these filters on the present connection.
+    Subscribed(Vec<String>),
+    /// They do not arrive.
+    Failed(LinkProblem),
+}
+
 message! {
     /// Tries the connection to the other cluster, and adds the link.
     key 460, version 1: AddLink {
@@ -235,6 +252,12 @@ encoded! {
 }
 
 impl LinkProblem {
+    /// The entry for [`CommandsState::Subscribed`].
+    #[must_use]
+    pub fn subscribed(filters: &[String]) -> Self {
+        Self::passing(format!("{SUBSCRIBED}{}", filters.join(",")))
+    }
+
     /// A problem that lasts until an operator acts.
     pub fn lasting(message: impl Into<String>) -> Self {
         Self {
@@ -253,7 +276,33 @@ impl LinkProblem {
     }
 }
 
+/// The end of the failure of a push link whose address leads to another cluster than before.
+pub const OTHER_DESTINATION: &str =
+    "To accept that, run `highwater apply`, or repeat `highwater link add` with --replace";
+
 impl LinkStatus {
+    /// Whether a push link has stopped because its address leads to another cluster, as after a restore there.
+    #[must_use]
+    pub fn has_other_destination(&self) -> bool {
+        let mut failures = self
+            .brokers
+            .iter()
+            .filter_map(|broker| broker.failure.as_ref());
+        failures.any(|failure| failure.contains(OTHER_DESTINATION))
+    }
+
+    /// Whether the commands of `--down` arrive, so that the other cluster keeps all later ones for the link.
+    #[must_use]
+    pub fn is_subscribed(&self) -> bool {
+        let entry = (
+            DOWN.to_owned(),
+            LinkProblem::subscribed(self.definition.down()),
+        );
+        self.brokers
+            .iter()
+            .any(|it| it.topic_problems.contains(&entry))
+    }
+
     /// The reported partitions. During a leader change, two brokers may report the same one.
     pub fn partitions(&self) -> impl Iterator<Item = &PartitionLinkStatus> {
         self.brokers.iter().flat_map(|broker| &broker.partitions)

@@ -76,6 +76,7 @@ pub(super) struct ClusterFacts {
     pub backups: BackupFacts,
     pub slow_disks: SlowDisks,
     pub losses: super::reader_losses::LossFacts,
+    pub sites: super::sites::SiteFacts,
     /// The brokers on which push links lag.
     pub link_backlogs: Vec<(BrokerId, crate::peer::BacklogHealth)>,
 }

@@ -19,6 +19,7 @@ mod remote;
 mod retention;
 mod rules;
 mod security;
+mod sites;
 mod slow_disks;
 #[cfg(test)]
 mod tests;

@@ -314,6 +314,7 @@ impl Monitor {
         };
         cluster.deletion = retention::DeletionFacts::of(&state, self.broker.peer_clocks());
         cluster.losses = LossFacts::of(&state, state.reader_losses(), &self.missed());
+        cluster.sites = super::sites::SiteFacts::of(&state, self.broker.runtime().wall_ms());
         let own_backlog = link_backlog::local_health(&self.broker);
         backlogs.extend(own_backlog.map(|backlog| (metadata.broker(), backlog)));
         cluster.link_backlogs = backlogs.into_iter().collect();

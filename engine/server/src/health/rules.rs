@@ -102,6 +102,7 @@ pub(super) fn assess(facts: &Facts) -> Report {
     dead_letters::assess(&facts.topics, &mut report);
     unmappable::assess(&facts.topics, &mut report);
     links::assess(&facts.topics, &mut report);
+    facts.cluster.sites.assess(&mut report);
     facts.cluster.losses.assess(&mut report);
     for (id, backlog) in &facts.cluster.link_backlogs {
         link_backlog::assess(*id, backlog, &mut report);

@@ -183,6 +183,16 @@ metrics! {
         "Offsets of the link's current topics that were deleted before they were copied. Every broker reports the total, and the leader first.";
     LinkSkipped: Gauge "link_skipped_records" [link]
         "Rejected records of those topics that an operator has skipped. Every broker reports the total.";
+    SiteContactAge: Gauge "site_contact_age_seconds" [site cluster_id link]
+        "The time since a site has last reported. `site` is the user of its link. Only the controller reports sites.";
+    SiteInfo: Gauge "site_info" [site cluster_id link version]
+        "Always 1. The labels have the site's release.";
+    SiteLag: Gauge "site_lag_records" [site cluster_id link]
+        "Offsets that a site has not pushed yet, by its last report. Absent while it is silent.";
+    SiteLagTime: Gauge "site_lag_seconds" [site cluster_id link]
+        "How long the oldest of those records may have waited. Absent while the site is silent.";
+    SiteCommands: Gauge "site_backlog_commands" [site cluster_id link]
+        "Commands that wait for a site with `--down`. A lower bound if there are millions.";
 
     Controller: Gauge "controller_active" []
         "1 on the controller, else 0.";

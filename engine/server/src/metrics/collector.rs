@@ -30,7 +30,13 @@ impl Metrics for Collector {
                 MetricsDetail::None => Vec::new(),
                 _ => self.view.local_group_lags().await,
             };
-            self.collect(&lags)
+            let (mut scrape, broker) = (self.collect(&lags), &self.server.broker);
+            if broker.metadata().is_controller() && !broker.lease_expired() {
+                let backlogs = self.server.links.sites().recent_backlogs().await;
+                let (state, now_ms) = (broker.metadata().state(), broker.runtime().wall_ms());
+                super::links::add_sites(&mut scrape, &state, &backlogs, now_ms);
+            }
+            scrape
         })
     }
 }

@@ -40,6 +40,7 @@ pub(super) async fn generate(broker: &TestBroker, client: &mut KafkaClient) -> T
             prefix,
             codec,
             drops_oldest: false,
+            down: Vec::new(),
         },
     )
     .await;

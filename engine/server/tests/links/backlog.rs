@@ -38,6 +38,7 @@ async fn start_link(
             prefix: String::new(),
             codec: 0,
             drops_oldest,
+            down: Vec::new(),
         },
         bytes_per_s_max: None,
         login: LinkLogin::default(),

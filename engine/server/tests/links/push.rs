@@ -41,6 +41,12 @@ impl Node {
         Self { broker, client }
     }
 
+    /// Replaces a client that the broker has closed as idle.
+    pub(super) async fn reconnect(&mut self) {
+        let address = self.broker.mqtt_address().replace("1883", "9092");
+        self.client = KafkaClient::connect(self.broker.machine(), &address).await;
+    }
+
     pub(super) async fn admin<R: Request>(&self, request: R) -> Response<R> {
         let router = Router::shared(Arc::clone(self.broker.server().broker()));
         router.call_local(request).await
@@ -57,6 +63,7 @@ impl Node {
                 prefix,
                 codec,
                 drops_oldest: false,
+                down: Vec::new(),
             },
             bytes_per_s_max: None,
             login: LinkLogin::default(),

@@ -98,6 +98,7 @@ pub(super) fn dropping() -> Vec<Sample> {
         prefix: "p".into(),
         codec: 3,
         drops_oldest: true,
+        down: Vec::new(),
     };
     let add = AddLink {
         definition: LinkDefinition {
@@ -107,6 +108,101 @@ pub(super) fn dropping() -> Vec<Sample> {
         replaces: true,
     };
     exchange(add, [])
+}
+
+pub(super) fn sites() -> Vec<Vec<Sample>> {
+    use highwater_protocol_admin::sites::*;
+    let (user, link) = ("u".to_owned(), LinkId(5));
+    let key = SiteKey { user, link };
+    let report = SiteReport {
+        cluster_id: "c".into(),
+        link_name: "l".into(),
+        version: "1.2".into(),
+        takes_commands: true,
+        is_blocked: false,
+        lag_records: Some(3),
+        lag_ms: 4,
+    };
+    let site = Site {
+        report: report.clone(),
+        address: "a".into(),
+        contact_ms: 6,
+    };
+    let routing = Routing {
+        epoch: RoutingEpoch(7),
+        rules: "a -> t".into(),
+        targets: vec![("t".into(), 2)],
+        topics: vec![RoutedTopic {
+            name: "t".into(),
+            id: TOPIC,
+            leaders: vec![Some(BrokerId(1)), None],
+        }],
+        missing: vec!["m".into()],
+    };
+    let backlog = CommandBacklog {
+        count: 8,
+        is_exact: true,
+    };
+    let status = SiteStatus {
+        key: key.clone(),
+        site: site.clone(),
+        now_ms: 9,
+        commands: Some(backlog),
+    };
+    let record = RecordSite {
+        key: key.clone(),
+        address: "a".into(),
+        report: Some(report.clone()),
+    };
+    let reports = vec![(key.clone(), Some(site)), (key.clone(), None)];
+    let mut requests = Vec::from_iter([false, true].map(|drops_oldest| {
+        let (prefix, down) = (String::new(), vec!["cmd/#".into()]);
+        let direction = LinkDirection::Push {
+            prefix,
+            codec: 3,
+            drops_oldest,
+            down,
+        };
+        let definition = LinkDefinition {
+            direction,
+            ..push()
+        };
+        exchange(
+            AddLink {
+                definition,
+                replaces: false,
+            },
+            [],
+        )
+    }));
+    requests.extend([
+        exchange(
+            DescribeRouting {
+                topics: vec!["t".into()],
+            },
+            [routing],
+        ),
+        exchange(
+            ReportSite {
+                link,
+                report: Some(report),
+            },
+            [()],
+        ),
+        exchange(SwitchToMqtt {}, [()]),
+        exchange(DescribeSites {}, [vec![status]]),
+        exchange(ForgetSite(key.clone()), [()]),
+        exchange(record, [()]),
+        exchange(CountCommands(vec![key.clone()]), [vec![(key, backlog)]]),
+        exchange(
+            ChangeSites {
+                reports,
+                only_known: true,
+            },
+            [10],
+        ),
+    ]);
+    requests
 }
 
 pub(super) fn lost_offsets() -> Vec<Vec<Sample>> {
@@ -186,6 +282,7 @@ fn push() -> LinkDefinition {
             prefix: "p".into(),
             codec: 3,
             drops_oldest: false,
+            down: Vec::new(),
         },
         bytes_per_s_max: Some(10),
         login: LinkLogin {

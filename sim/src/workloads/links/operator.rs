@@ -79,6 +79,7 @@ pub(super) fn definition(pair: &Pair, run: &Rc<Run>, version: u8) -> LinkDefinit
             prefix: prefix_of(pair, run).to_owned(),
             codec: (plan.codec + version) % 5,
             drops_oldest: false,
+            down: Vec::new(),
         }
     };
     let sasl = plan.login.map(|login| LinkSasl {

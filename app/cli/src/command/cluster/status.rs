@@ -78,6 +78,8 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
                     "link_paused",
                     "login_hook_failing",
                     "mqtt_backlog_at_risk",
+                    "site_blocked",
+                    "site_silent",
                 ]
                 .contains(&code)
         };

@@ -53,6 +53,8 @@ pub(super) struct Topic {
 pub(super) struct Link {
     pub(super) definition: LinkDefinition,
     pub(super) login: Login,
+    /// Whether the cluster has it, and it has stopped because its address leads to another cluster.
+    pub(super) has_other_destination: bool,
 }
 
 /// What is known about the login of a link.

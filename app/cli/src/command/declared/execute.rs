@@ -208,7 +208,8 @@ impl Executor<'_> {
         }
         // A new push link keeps the backlog that retention would delete once the old one is gone.
         for request in &plan.links {
-            link::add::warn_if_unreachable(&client.add_link(request)?);
+            let added = client.add_link(request)?;
+            link::add::await_start(client, &request.definition, &added);
         }
         Ok(plan
             .removed_links

@@ -15,7 +15,7 @@ use highwater_metadata::quotas::QuotaKey;
 use highwater_metadata::settings::{
     Key, SettingError, SettingsLimits, broker_key, group_key, is_secret_key, topic_key,
 };
-use highwater_types::{Secret, is_padded};
+use highwater_types::{LinkDirection, Secret, is_padded};
 
 use super::declaration::{Declaration, Link, Login, Named, Problem, Topic, Value};
 use super::source::{Item, Source};
@@ -28,10 +28,11 @@ use crate::units::setting::to_plain;
 pub(super) type FindKey = fn(&str) -> Result<&'static Key, SettingError>;
 
 /// The options of `link add` that take a value, and those that do not.
-const LINK_OPTIONS: [&str; 7] = [
+const LINK_OPTIONS: [&str; 8] = [
     "to",
     "from",
     "topics",
+    "down",
     "groups",
     "prefix",
     "compression",
@@ -283,8 +284,23 @@ impl Parser<'_> {
             arguments.extend(["--local-client-config".into(), path.into()]);
         }
         arguments.extend(["--".into(), table.key.into()]);
-        let definition = link::definition_of(&arguments).map_err(|why| table.problem(why))?;
-        let link = Link { definition, login };
+        // The user for `%u` is in the login that the cluster has, and such a link is only compared.
+        let is_down = |argument: &mut OsString| {
+            login == Login::Hidden && argument.as_encoded_bytes().starts_with(b"--down=")
+        };
+        let hidden_down = arguments.extract_if(..arguments.len() - 1, is_down).next();
+        let mut definition = link::definition_of(&arguments).map_err(|why| table.problem(why))?;
+        if let (Some(argument), LinkDirection::Push { down, .. }) =
+            (hidden_down, &mut definition.direction)
+        {
+            let filters = &argument.to_string_lossy()["--down=".len()..];
+            down.extend(filters.split(',').map(|filter| filter.trim().to_owned()));
+        }
+        let link = Link {
+            definition,
+            login,
+            has_other_destination: false,
+        };
         self.declaration
             .links
             .insert(table.key.to_owned(), table.locate(link));

@@ -404,8 +404,16 @@ fn link_difference(new: &Link, old: Option<&Link>) -> Result<Option<String>, &'s
         LinkDirection::Push { prefix, .. } => Some(prefix.clone()),
         LinkDirection::Pull { .. } => None,
     };
-    let has_same_options = shown(new) == shown(old);
-    if new.definition == old.definition || new.login == Login::Hidden && has_same_options {
+    let user = old
+        .definition
+        .login
+        .sasl
+        .as_ref()
+        .map_or("%u", |sasl| &sasl.user);
+    let has_same_options = shown(new).replace("%u", user) == shown(old);
+    let is_same =
+        new.definition == old.definition || new.login == Login::Hidden && has_same_options;
+    if is_same && !old.has_other_destination {
         Ok(None)
     } else if prefix(&new.definition) != prefix(&old.definition) {
         Err("the direction and the prefix of a link cannot change; give it another name")
@@ -415,6 +423,10 @@ fn link_difference(new: &Link, old: Option<&Link>) -> Result<Option<String>, &'s
         Err(
             "the link uses TLS or a login. To turn both off, give it a client-config with security.protocol=PLAINTEXT",
         )
+    } else if is_same {
+        Ok(Some(format!(
+            "~ link {name}: another cluster at its address"
+        )))
     } else if has_same_options {
         Ok(Some(format!("~ link {name}: a new login")))
     } else {

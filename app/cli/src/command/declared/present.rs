@@ -119,7 +119,14 @@ impl Present {
             } else {
                 Login::Hidden
             };
-            let (name, link) = (definition.name.clone(), Link { definition, login });
+            let (name, link) = (
+                definition.name.clone(),
+                Link {
+                    definition,
+                    login,
+                    has_other_destination: status.has_other_destination(),
+                },
+            );
             self.declaration.links.insert(name.clone(), link.into());
             self.links.insert(name, status);
         }

@@ -136,12 +136,14 @@ pub(super) fn link_options(link: &Link) -> Vec<(&'static str, String)> {
             prefix,
             codec,
             drops_oldest,
+            down,
         } => {
             let mut codecs = Compression::value_variants().iter();
             let name = codecs
                 .find(|it| it.codec().wire() as u8 == *codec)
                 .and_then(ValueEnum::to_possible_value);
-            [
+            vec![
+                ("down", text(&down.join(","))),
                 ("prefix", text(prefix)),
                 ("compression", name.and_then(|it| text(it.get_name()))),
                 ("drop-oldest", flag(*drops_oldest)),
@@ -151,7 +153,7 @@ pub(super) fn link_options(link: &Link) -> Vec<(&'static str, String)> {
             groups,
             follows_settings,
             follows_deletions,
-        } => [
+        } => vec![
             ("groups", text(&groups.to_string())),
             ("keep-settings", flag(!follows_settings)),
             ("keep-records", flag(!follows_deletions)),

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use clap::{Arg, ArgGroup, Args};
 use highwater_client::admin::loss;
@@ -12,6 +13,7 @@ use highwater_client::kafka::Client;
 use highwater_client::login::{ClientConfig, Login, host};
 use highwater_metadata::links::{LinkError, check_definition};
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rules};
+use highwater_protocol_admin::link_summary::Subject;
 use highwater_protocol_admin::links::{AddLink, LinkAdded, LinkStatus};
 use highwater_types::{CopyMethod, LinkDefinition, LinkDirection, LinkLogin, NamePatterns};
 
@@ -25,6 +27,7 @@ use crate::units::ByteRate;
 pub(super) const EXAMPLES: &str = "\
 Examples:
   highwater link add hq --to kafka.example.com:9093 --topics mqtt.messages --client-config hq.properties
+  highwater link add hq --to centre:9093 --topics mqtt.messages --down 'cmd/site7/#' --client-config hq.properties
   highwater link add hq --to kafka-1:9092 --topics 'orders,logs.*' --prefix site7. --rate 100KB
   highwater link add old --from kafka-1:9092 --topics '*,!tmp.*' --groups '*'
   highwater link add old --from kafka-2:9092 --topics '*' --groups '*' --replace
@@ -36,6 +39,9 @@ In this command, --client-config is for the other cluster. HIGHWATER_CLIENT_CONF
 Login are for this cluster, and are never sent to the other one.
 
 --replace keeps the link's positions and replaces all its options, so repeat those that should stay.";
+
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(15);
+const SUBSCRIBE_POLL: Duration = Duration::from_millis(20);
 
 const PUSH: &str = "With --to";
 const PULL: &str = "With --from";
@@ -61,6 +67,9 @@ pub(in crate::command) struct AddArgs {
     /// Replace the options of an existing link with this name.
     #[arg(long)]
     replace: bool,
+    /// The MQTT topic filters whose messages come down from the other Highwater, with commas; %u is the link's user.
+    #[arg(long, value_name = "FILTERS", value_delimiter = ',', conflicts_with = "from", help_heading = PUSH)]
+    down: Vec<String>,
     /// Put this before the names of the topics in the other cluster.
     #[arg(long, conflicts_with = "from", help_heading = PUSH)]
     prefix: Option<String>,
@@ -118,12 +127,25 @@ pub(super) fn run(args: &AddArgs) -> Result<(), Failure> {
     };
     let added = client.add_link(&request)?;
     writeln!(terminal::stdout(), "saved link {:?}", args.edit.name)?;
-    warn_if_unreachable(&added);
+    await_start(&mut client, &request.definition, &added);
     explain_scope(&mut client, &request.definition);
     Ok(())
 }
 
 impl AddArgs {
+    fn down_filters(&self, login: &LinkLogin) -> Result<Vec<String>, Failure> {
+        let user = login.sasl.as_ref().map(|sasl| sasl.user.as_str());
+        let user = user.filter(|user| !user.is_empty() && !user.contains(['/', '+', '#']));
+        let filters = self.down.iter().map(|filter| match user {
+            Some(user) => Ok(filter.trim().replace("%u", user)),
+            None if filter.contains("%u") => Err(Failure::usage(
+                "%u in --down needs a login with a user name that has no /, + or #",
+            )),
+            None => Ok(filter.trim().to_owned()),
+        });
+        filters.collect()
+    }
+
     pub(super) fn definition(&self) -> Result<LinkDefinition, Failure> {
         let addresses = self.to.as_ref().or(self.from.as_ref());
         let addresses = addresses.expect("one of them is required");
@@ -145,6 +167,7 @@ impl AddArgs {
                 prefix: self.prefix.clone().unwrap_or_default(),
                 codec: self.compression.codec().wire() as u8,
                 drops_oldest: self.drop_oldest,
+                down: self.down_filters(&login)?,
             }
         } else {
             LinkDirection::Pull {
@@ -260,7 +283,26 @@ fn lost_publishes(
         .collect()
 }
 
-pub(in crate::command) fn warn_if_unreachable(added: &LinkAdded) {
+/// Waits for the first subscription of a link with `--down`, so that it gets every later command. Warns if the
+/// link does not work yet.
+pub(in crate::command) fn await_start(
+    client: &mut Client,
+    definition: &LinkDefinition,
+    added: &LinkAdded,
+) {
+    if !definition.down().is_empty() {
+        let patience = if added.failure.is_none() {
+            SUBSCRIBE_TIMEOUT
+        } else {
+            Duration::ZERO
+        };
+        if let Err(cause) = await_subscription(client, &definition.name, Instant::now() + patience)
+        {
+            output::note(&format!(
+                "warning: commands come down only once the link has subscribed{cause}."
+            ));
+        }
+    }
     if let Some(failure) = &added.failure {
         output::note(&format!(
             "warning: the other cluster is not reachable: {}. The link keeps trying; see `highwater \
@@ -268,6 +310,24 @@ pub(in crate::command) fn warn_if_unreachable(added: &LinkAdded) {
             failure.trim_end_matches('.')
         ));
     }
+}
+
+/// Fails with the cause as a clause, if one is known. An early problem may be that of the link's previous options.
+fn await_subscription(client: &mut Client, name: &str, deadline: Instant) -> Result<(), String> {
+    let mut cause = String::new();
+    while Instant::now() < deadline
+        && let Ok(Some(link)) = client.link(name)
+    {
+        if link.is_subscribed() {
+            return Ok(());
+        }
+        let mut problems = link.summary().problems.into_iter();
+        if let Some((_, problem)) = problems.find(|(subject, _)| *subject == Subject::Commands) {
+            cause = format!(": {}", terminal::printable(&problem.message));
+        }
+        std::thread::sleep(SUBSCRIBE_POLL);
+    }
+    Err(cause)
 }
 
 fn failed(error: &LinkError) -> Failure {

@@ -57,12 +57,12 @@ pub(super) fn run(args: &ResumeArgs) -> Result<(), Failure> {
         }
         None => {}
     }
-    let replaces = true;
-    let added = client.add_link(&AddLink {
+    let request = AddLink {
         definition,
-        replaces,
-    })?;
+        replaces: true,
+    };
+    let added = client.add_link(&request)?;
     writeln!(terminal::stdout(), "resumed link {name:?}")?;
-    super::add::warn_if_unreachable(&added);
+    super::add::await_start(&mut client, &request.definition, &added);
     Ok(())
 }

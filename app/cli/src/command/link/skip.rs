@@ -3,6 +3,8 @@
 use std::io::Write;
 
 use clap::Args;
+use highwater_client::admin::bridges;
+use highwater_metadata::bridges::LINK_BRIDGE_PREFIX;
 use highwater_protocol_admin::link_summary::Subject;
 use highwater_protocol_admin::links::SkipLinkRecord;
 
@@ -17,7 +19,9 @@ Examples:
   highwater link skip hq --all              also the later records with the same error
 
 The command skips one record in each partition, and asks first. The record stays in this cluster. If you
-correct the other cluster instead, such as its max.message.bytes, the link continues by itself.";
+correct the other cluster instead, such as its max.message.bytes, the link continues by itself.
+
+It also drops a command of --down that this cluster rejects.";
 
 #[derive(Args)]
 pub(in crate::command) struct SkipArgs {
@@ -62,7 +66,19 @@ pub(super) fn run(args: &SkipArgs) -> Result<(), Failure> {
             });
         }
     }
-    if requests.is_empty() {
+    let bridge = format!("{LINK_BRIDGE_PREFIX}{name}");
+    let takes_commands = !status.definition.down().is_empty() && args.partition.is_none();
+    let command = match takes_commands {
+        true => bridges::all_blocked(&mut client)?.remove(&bridge),
+        false => None,
+    };
+    losses.extend(command.iter().map(|it| {
+        format!(
+            "A command is dropped: {}.",
+            terminal::printable(&it.description)
+        )
+    }));
+    if losses.is_empty() {
         let which = args
             .partition
             .as_ref()
@@ -75,6 +91,10 @@ pub(super) fn run(args: &SkipArgs) -> Result<(), Failure> {
         )));
     }
     if args.edit.loss.review(&losses)? {
+        if let Some(blocked) = &command {
+            bridges::skip(&mut client, &bridge, blocked)?;
+            writeln!(terminal::stdout(), "skipped a command")?;
+        }
         for request in &requests {
             if args.all {
                 client.skip_link_records(request)?;

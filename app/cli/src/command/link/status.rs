@@ -24,7 +24,9 @@ operator), paused (it was restored from a backup) or incomplete (a leader has no
 failing, blocked or paused, the exit code is 1.
 
 LAG counts the offsets that are not copied yet; a + marks a lower bound. BEHIND is how long the oldest
-of them may have waited. MISSED counts the offsets that were deleted before they were copied.";
+of them may have waited. MISSED counts the offsets that were deleted before they were copied.
+
+The table of all links is followed by that of `highwater link sites`, if this cluster has sites.";
 
 const NO_GROUPS: &str = "
 No groups are selected, so consumers will have no offsets here after a promotion. To copy them, repeat
@@ -77,7 +79,13 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
         }
         (Output::Table, false) => {
             let problems = links.iter().map(|link| problems(link, PROBLEMS_MAX));
-            let text = overview(&links) + &String::from_iter(problems);
+            let sites = client.sites()?;
+            let mut tables = Vec::new();
+            if !links.is_empty() || sites.is_empty() {
+                tables.push(overview(&links) + &String::from_iter(problems));
+            }
+            tables.extend((!sites.is_empty()).then(|| super::sites::table(&sites)));
+            let text = tables.join("\n");
             terminal::stdout().write_all(text.as_bytes())?;
         }
     }

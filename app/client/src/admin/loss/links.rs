@@ -20,6 +20,10 @@ pub fn of_removal(status: &LinkStatus) -> Vec<String> {
     } else {
         [missing_records(status), missing_offsets(&view)].concat()
     };
+    losses.extend(dropped_commands(&status.definition, &[]));
+    losses.extend((!status.definition.down().is_empty()).then(|| {
+        "If that cluster is not reachable now, it keeps them until you run `highwater link forget` there.".to_owned()
+    }));
     losses.extend(unknown(status));
     losses.push(if status.definition.is_push() {
         format!(
@@ -76,6 +80,11 @@ pub fn of_replacement(old: &LinkStatus, new: &LinkDefinition) -> Vec<String> {
             .into_iter()
             .filter(|partition| !new.selects_topic(&partition.topic));
         let mut losses = Vec::from_iter(dropped.filter_map(unsent));
+        losses.extend(dropped_commands(&old.definition, new.down()));
+        losses.extend(
+            old.has_other_destination()
+                .then(|| with_other_destination(new)),
+        );
         if new.drops_oldest() && !old.definition.drops_oldest() {
             losses.push(
                 "With --drop-oldest, the default limits delete records that the link has not sent, \
@@ -111,6 +120,31 @@ pub fn of_replacement(old: &LinkStatus, new: &LinkDefinition) -> Vec<String> {
         losses.extend(unknown(old));
     }
     losses
+}
+
+fn with_other_destination(link: &LinkDefinition) -> String {
+    let commands = match link.down() {
+        [] => "",
+        _ => {
+            " If it was restored from a backup, the commands that waited at that time come down again."
+        }
+    };
+    format!(
+        "The address of link {:?} leads to another cluster, which does not get what the link has sent to the previous one.{commands}",
+        link.name
+    )
+}
+
+/// The commands that `old` takes, and that a link with the filters `kept` does not get.
+fn dropped_commands(old: &LinkDefinition, kept: &[String]) -> Option<String> {
+    let dropped = old.down().iter().filter(|filter| !kept.contains(filter));
+    let dropped = Vec::from_iter(dropped.map(String::as_str));
+    (!dropped.is_empty()).then(|| {
+        format!(
+            "The commands for {} that wait in the other cluster are dropped.",
+            dropped.join(", ")
+        )
+    })
 }
 
 /// The backlog of a pushed partition, if it has one.

@@ -1,9 +1,11 @@
-// The links to other Kafka clusters. Only the command line changes them.
+// The links to other Kafka clusters, and the sites that push to this one.
+// Only the command line changes them.
 
 import { h } from "../dom.js";
 import { count, duration } from "../format.js";
 import { adminQuery, listPage } from "../ui/list.js";
 import { apiMessage, figure, notice, status } from "../ui/widgets.js";
+import { sitesCard } from "./sites.js";
 
 const PROBLEMS_MAX = 5;
 const STATES = {
@@ -17,6 +19,7 @@ const STATES = {
 export function linksPage() {
   const source = adminQuery("links");
   const rows = source.data?.links;
+  const sites = adminQuery("sites");
   const page = listPage({
     title: "Links",
     text: "A link pushes topics to another Kafka cluster, or mirrors its topics with equal offsets.",
@@ -60,11 +63,11 @@ export function linksPage() {
     ],
     empty: {
       icon: "links",
-      title: "No links",
+      title: sites.data?.sites.length ? "No links of its own" : "No links",
       text: apiMessage("`highwater link add --help` shows how to add one."),
     },
   });
-  return { ...page, content: [...page.content, rows?.map(problems)] };
+  return { ...page, content: [...page.content, rows?.map(problems), rows && sitesCard(sites)] };
 }
 
 function lag({ lag_records, is_lag_exact }) {

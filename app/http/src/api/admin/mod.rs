@@ -75,6 +75,7 @@ pub(crate) fn routes() -> Router<AppState> {
         ("bridges/set", change(mqtt::set_bridge)),
         ("bridges/delete", change(mqtt::delete_bridge)),
         ("links", read(links::list)),
+        ("sites", read(links::sites)),
         ("rebalance", read(rebalance::status)),
         ("rebalance/plan", read(rebalance::plan)),
         ("rebalance/start", change(rebalance::start)),

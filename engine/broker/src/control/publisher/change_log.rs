@@ -126,6 +126,7 @@ impl MetadataPublisher {
             | MetadataRecord::UserRecreated { .. }
             | MetadataRecord::ReaderLossesChanged { .. }
             | MetadataRecord::LinkPaused { .. }
+            | MetadataRecord::SitesChanged { .. }
             | MetadataRecord::LinkLimitsSent { .. }
             | MetadataRecord::BrokerChanged { .. }
             | MetadataRecord::RebalanceChanged { .. }

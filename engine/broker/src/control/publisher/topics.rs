@@ -133,6 +133,7 @@ impl MetadataPublisher {
             | MetadataRecord::UserRecreated { .. }
             | MetadataRecord::ReaderLossesChanged { .. }
             | MetadataRecord::LinkPaused { .. }
+            | MetadataRecord::SitesChanged { .. }
             | MetadataRecord::LinkLimitsSent { .. }
             | MetadataRecord::AclChanged { .. }
             | MetadataRecord::CredentialChanged { .. }

@@ -1,5 +1,6 @@
 //! Appends a client's batch on the partition's leader, with the checks that all protocols share.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +13,9 @@ use highwater_protocol_peer::{
 };
 use highwater_record::{CrcSeed, StagedBatch};
 use highwater_runtime::WriteClass;
-use highwater_types::{LimitExceeded, Principal, ProducerId, TopicIdPartition};
+use highwater_types::{
+    LimitExceeded, Principal, ProducerId, RoutingEpoch, TopicIdPartition, plant,
+};
 
 use super::{MirroredTopic, Origin, routing_epoch};
 use crate::Broker;
@@ -28,10 +31,19 @@ pub(super) enum Source<'a> {
     Broker,
     /// Records that no client can send again, and that may therefore use the disk's reserve.
     Wills,
-    /// A client of this user, which has chosen the batch's producer id.
-    Producer(&'a Principal),
+    /// A client that has chosen the batch's producer id.
+    Producer(BatchSender<'a>),
     /// The client connections of a broker.
     Connections(Origin),
+}
+
+/// The client that has sent a batch.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchSender<'a> {
+    /// Its user.
+    pub principal: &'a Principal,
+    /// The epoch of the mapping rules by which it has chosen the partition, if it is a link.
+    pub routing_epoch: Option<RoutingEpoch>,
 }
 
 /// Why a batch was not appended.
@@ -61,6 +73,10 @@ pub enum AppendRejection {
     /// No MQTT subscriber could get the record with this index; a retry fails too.
     #[error("{1}")]
     Unmappable(u32, String),
+    /// The batch is new, and [`BatchSender::routing_epoch`] has ended or is that of a change. Place its
+    /// records again.
+    #[error("the routing epoch is not the current one")]
+    Misplaced,
     /// A link mirrors the topic; a retry fails too.
     #[error(transparent)]
     Mirrored(MirroredTopic),
@@ -83,7 +99,7 @@ pub fn append_to_leader(
     batch: &mut StagedBatch,
     original: Option<Bytes>,
     acks: Acks,
-    sender: Option<&Principal>,
+    sender: Option<BatchSender<'_>>,
 ) -> Result<Appended, AppendRejection> {
     check_space(broker, partition)?;
     let source = sender.map_or(Source::Broker, Source::Producer);
@@ -163,23 +179,34 @@ fn append_with_space(
     if settings.timestamp_type == TimestampType::LogAppendTime {
         batch.stamp_append_time(now_ms);
     }
-    let (sender, origin) = match source {
-        Source::Producer(sender) => (Some(sender), None),
-        Source::Connections(origin) => (None, Some(origin)),
-        Source::Broker | Source::Wills => (None, None),
+    let (sender, placed_in, origin) = match source {
+        Source::Producer(sender) => (Some(sender.principal), sender.routing_epoch, None),
+        Source::Connections(origin) => (None, None, Some(origin)),
+        Source::Broker | Source::Wills => (None, None, None),
     };
+    plant!("link-placement-unfenced" => let placed_in = None);
+    let is_misplaced = || placed_in.is_some_and(|epoch| !routing_epoch::is_stable(broker, epoch));
+    let placed_facts = placed_in.map(|_| batch.facts().clone());
     // An MQTT batch must not be appended once its topic name may map to another partition, or once
     // its connections may have been replaced (ADR 21).
     let mut batch_routing_epoch = routing_epoch::of_batch(batch.bytes());
-    if batch_routing_epoch.is_none() && &*partition.name().topic == MESSAGES_TOPIC {
+    if batch_routing_epoch.is_none()
+        && &*partition.name().topic == MESSAGES_TOPIC
+        && !is_misplaced()
+    {
         batch_routing_epoch = Some(routing_epoch::current(broker));
         let mut frontends = broker.ctx.frontends.iter();
         if let Some((index, why)) = frontends.find_map(|frontend| frontend.find_rejected(batch)) {
             return Err(AppendRejection::Unmappable(index, why));
         }
     }
-    let is_current = || {
-        batch_routing_epoch.is_none_or(|epoch| epoch == routing_epoch::current(broker))
+    let was_misplaced = Cell::new(false);
+    let is_current = |log: &Log| {
+        // The link must learn that an earlier attempt has succeeded, or it would send the records elsewhere.
+        let is_new = |facts| !log.producers().is_duplicate(facts);
+        was_misplaced.set(is_misplaced() && placed_facts.as_ref().is_some_and(is_new));
+        !was_misplaced.get()
+            && batch_routing_epoch.is_none_or(|epoch| epoch == routing_epoch::current(broker))
             && origin.is_none_or(|origin| origin.is_current(&broker.metadata().state()))
     };
     let producer = sender.zip(batch.facts().producer);
@@ -191,19 +218,20 @@ fn append_with_space(
             log.producers().get(producer.id).is_none()
                 && charge_producer(broker, sender, producer.id).is_err()
         });
-        over_limit.is_none() && is_current()
+        over_limit.is_none() && is_current(log)
     };
     let mut appended = partition.append_if(batch, original, acks, now_ms, &mut is_admitted);
     if let Some((sender, producer)) = over_limit {
         admit_producer(broker, sender, producer.id)
             .map_err(|exceeded| AppendRejection::TooManyProducers(Box::new(exceeded)))?;
-        appended = partition.append_if(batch, None, acks, now_ms, &mut |_| is_current());
+        appended = partition.append_if(batch, None, acks, now_ms, &mut |log| is_current(log));
     }
     match appended {
         Err(ProduceError::Log(AppendError::Producer(_))) if broker.lease_expired() => {
             broker.runtime().mark("produce.lease-expired");
             Err(AppendRejection::LeaseExpired)
         }
+        Err(ProduceError::NotLeader) if was_misplaced.get() => Err(AppendRejection::Misplaced),
         Err(ProduceError::Mirrored) => {
             broker.runtime().mark("link.write-rejected");
             // Without a link in the metadata, the replica is about to become writable.

@@ -33,7 +33,7 @@ use highwater_protocol_peer::{
 };
 use highwater_types::{Offset, TopicIdPartition};
 
-pub use append::{AppendRejection, admit_producer, append_to_leader, awaits_packer};
+pub use append::{AppendRejection, BatchSender, admit_producer, append_to_leader, awaits_packer};
 use append::{Source, handle_append};
 pub use browse::{BROWSER_CLIENT_ID, BrowseError, WRITE_TIMEOUT, await_quota};
 use browse::{handle_append_once, handle_seek};

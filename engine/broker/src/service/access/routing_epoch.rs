@@ -30,6 +30,12 @@ pub(super) fn current(broker: &Broker) -> RoutingEpoch {
     broker.metadata().state().routing().epoch()
 }
 
+/// Whether `epoch` is the current one, and no name is moving in it.
+pub(super) fn is_stable(broker: &Broker, epoch: RoutingEpoch) -> bool {
+    let state = broker.metadata().state();
+    state.routing().epoch() == epoch && state.routing().previous().is_none()
+}
+
 /// Waits briefly until the metadata of `broker` has reached `epoch`. Returns whether it has.
 pub async fn await_routing_epoch(broker: &Broker, epoch: RoutingEpoch) -> bool {
     let is_reached = || epoch == RoutingEpoch::default() || current(broker) >= epoch;

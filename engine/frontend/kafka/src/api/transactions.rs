@@ -17,6 +17,7 @@ apis! {
         handler: producers::init, error_codes: [], audit: none,
         right: |it, context| match &it.transactional_id {
             Some(id) => context.access.transaction(Write, id),
+            None if context.is_link() && context.access.could_publish() => Ok(()),
             None => idempotent_produce(context.access),
         },
         failed: |_, (error, _), _| producers::rejected(error),

@@ -8,11 +8,12 @@ use highwater_metadata::acl::Identity;
 use highwater_metadata::links::check_definition;
 use highwater_protocol_admin::link_summary::describe_definition;
 use highwater_protocol_admin::links::{self, Promotion};
+use highwater_protocol_admin::sites;
 use highwater_protocol_admin::{
     self as admin, ClientFilter, DeleteSession, DisconnectClients, SkipRejected, SkipRetained,
 };
 use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
-use highwater_types::BrokerId;
+use highwater_types::{BrokerId, SiteKey};
 
 use super::recorder::CLUSTER;
 use crate::KafkaFrontend;
@@ -29,12 +30,16 @@ const READ_ONLY: &[u16] = &[
     links::DescribeLinks::KEY,
     admin::DescribeMapping::KEY,
     admin::DescribeRebalance::KEY,
+    sites::DescribeRouting::KEY,
     admin::DescribeSession::KEY,
+    sites::DescribeSites::KEY,
     admin::DescribeUpgrade::KEY,
     admin::ListBackups::KEY,
     admin::ListClients::KEY,
     admin::ListSessions::KEY,
     admin::PlanRebalance::KEY,
+    // Each site sends it every few seconds, and it changes only what is shown about that site.
+    sites::ReportSite::KEY,
     admin::VerifyBackup::KEY,
 ];
 
@@ -157,6 +162,12 @@ fn link_change(
             skip.topic, skip.partition, skip.offset
         );
         Some(("SkipLinkRecord", skip.name, details))
+    } else if let Some((sites::ForgetSite(key), _)) = decode(request, response) {
+        Some((
+            "ForgetSite",
+            SiteKey::client_id(key.link),
+            format!("user={}", key.user),
+        ))
     } else if let Some((promote, _)) = decode::<links::PromoteLink>(request, response) {
         Some(("PromoteLink", promote.name, String::new()))
     } else {

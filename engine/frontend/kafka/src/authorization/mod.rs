@@ -89,6 +89,11 @@ impl Access<'_> {
         }
     }
 
+    /// False if the client may publish to no MQTT topic.
+    pub(crate) fn could_publish(self) -> bool {
+        self.is_exempt() || self.security.authorizer().could_publish(self.identity)
+    }
+
     /// Whether a listing may show the resource.
     pub(crate) fn sees(self, kind: ResourceType, name: &str) -> bool {
         self.allows(Operation::Describe, kind, name)

@@ -365,6 +365,7 @@ impl KafkaFrontend {
                 context
                     .access
                     .allows(Operation::Write, ResourceType::Topic, &it.name)
+                    || context.pushes_messages_to(&self.broker, &it.name)
             });
             for data in &topic.partition_data {
                 let leader = self.leader(&topic, data.index).filter(|_| is_allowed);

@@ -7,6 +7,7 @@
 mod await_acks;
 mod batch;
 mod publisher_headers;
+mod pushed;
 mod recompress;
 mod repeated_partition;
 mod transactional;
@@ -189,6 +190,7 @@ impl<'a> Produce<'a> {
             producer: None,
             is_over_quota: false,
             recompressed: Cell::new(None),
+            placed_in: Cell::new(None),
             unverified: Unverified::new(),
             request_bytes: request
                 .topic_data
@@ -322,13 +324,18 @@ impl<'a> Produce<'a> {
 impl BatchAppender<'_> {
     /// Looks up `topic`, if the client may write to it.
     fn topic(&self, topic: &TopicProduceData) -> Result<&Arc<TopicEntry>, ResponseError> {
-        let access = self.context.access;
+        let may_write = |name: &str| {
+            if self.context.pushes_messages_to(self.broker, name) {
+                return Ok(());
+            }
+            self.context.access.topic(Operation::Write, name)
+        };
         if self.version >= 13 {
             let found = self.catalog.with_id(TopicId::from_uuid(topic.topic_id));
             let found = found.ok_or(ResponseError::UnknownTopicId)?;
-            access.topic(Operation::Write, &found.name).map(|()| found)
+            may_write(&found.name).map(|()| found)
         } else {
-            access.topic(Operation::Write, &topic.name)?;
+            may_write(&topic.name)?;
             let found = self.catalog.named(&topic.name);
             found.ok_or(ResponseError::UnknownTopicOrPartition)
         }
@@ -346,7 +353,10 @@ impl BatchAppender<'_> {
     ) -> PartitionProduceResponse {
         let ResponseSlot { topic, partition } = slot;
         let appended = match entry {
-            Ok(entry) => self.append(entry, data.index, data.records.take(), processed_bytes),
+            Ok(entry) => {
+                self.placed_in.set(pushed::routing_epoch(data));
+                self.append(entry, data.index, data.records.take(), processed_bytes)
+            }
             Err(error) => Err(BatchRejection::from(error)),
         };
         match appended {

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use highwater_broker::access::Router;
 use highwater_metadata::state::SESSIONS_TOPIC;
+use highwater_protocol_admin::sites::{CommandBacklog, CountCommands};
 use highwater_protocol_admin::{self as admin, SessionDescription};
 use highwater_protocol_peer::{Handlers, PeerRejection};
 use highwater_runtime::info;
-use highwater_types::{SessionInfo, TopicIdPartition};
+use highwater_types::{SessionInfo, SiteKey, TopicIdPartition};
 
 use crate::frontend::MqttFrontend;
 use crate::mapping::rules;
@@ -22,6 +23,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The backlogs of one request are counted for this long at most.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The same for the commands of the sites, for which a scrape of the metrics waits.
+const COMMANDS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl From<FindError> for PeerRejection {
     fn from(error: FindError) -> Self {
@@ -52,6 +56,9 @@ impl MqttFrontend {
             Ok(this
                 .describe_session(&this.admin_router(), &it.client_id, it.user.as_deref())
                 .await?)
+        });
+        handlers.add(self, async |this, _, CountCommands(sites)| {
+            Ok(this.count_commands(&this.admin_router(), sites).await)
         });
         handlers.add(self, async |this, _, it: admin::DescribeDisconnect| {
             let router = Router::shared(Arc::clone(&this.ctx.broker));
@@ -133,6 +140,38 @@ impl MqttFrontend {
                 .await
                 .pop(),
         )
+    }
+
+    /// Handles [`CountCommands`], in one pass over the log.
+    async fn count_commands(
+        &self,
+        router: &Router,
+        sites: Vec<SiteKey>,
+    ) -> Vec<(SiteKey, CommandBacklog)> {
+        let (mut keys, mut sessions) = (Vec::new(), Vec::new());
+        for site in sites {
+            let client_id = SiteKey::client_id(site.link);
+            match self
+                .find_session(router, &client_id, Some(&site.user))
+                .await
+            {
+                Ok(None) => {}
+                Ok(Some(session)) => {
+                    keys.push(site);
+                    sessions.push(session);
+                }
+                // Each further site might wait as long.
+                Err(_) => break,
+            }
+        }
+        let counted = with_backlogs(router, sessions, COMMANDS_TIMEOUT)
+            .await
+            .into_iter();
+        let backlogs = counted.map(|it| CommandBacklog {
+            count: it.backlog + u64::from(it.in_flight_count),
+            is_exact: it.is_backlog_exact,
+        });
+        keys.into_iter().zip(backlogs).collect()
     }
 
     /// Ends the stored session of `client_id` as a clean start does: its connection is closed and

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_metadata::bridges::{BridgeDefinition, BridgeTopic};
+use highwater_protocol_admin::links::LinkProblem;
 use highwater_protocol_mqtt::{
     Connect, Packet, Properties, Property, QoS, ReasonCode, RetainHandling, Sender,
     SubscriptionOptions, Version,
@@ -19,7 +20,7 @@ use crate::context::dialer::Dialed;
 use crate::frontend::Hub;
 use crate::mapping::encode_properties;
 use crate::session::loop_guard::{CLUSTER_ID_PROPERTY, LoopGuard};
-use crate::session::{ClientOptions, Refusal, Rejection, Remote};
+use crate::session::{ClientOptions, Refusal, Rejection, Remote, SUBSCRIPTION_REJECTED};
 
 /// How long connecting may take, and then the CONNACK.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,6 +36,8 @@ pub(super) enum BridgeFailure {
         _ => "; check the address, and whether its port has TLS",
     })]
     Net(#[from] NetError),
+    #[error("{}", .0.message)]
+    Link(LinkProblem),
     #[error(
         "no valid CONNACK arrived; check the port, the scheme and the options version and try.private"
     )]
@@ -59,6 +62,31 @@ pub(super) enum BridgeFailure {
     Rejected(String),
     #[error("the connection was closed: {0}")]
     Closed(#[from] Rejection),
+}
+
+impl BridgeFailure {
+    /// The failure as the status of a link shows it, which has none of the options of a bridge.
+    pub(super) fn of_link(&self) -> LinkProblem {
+        match self {
+            Self::Link(problem) => problem.clone(),
+            Self::NoConnAck | Self::Lost => LinkProblem::passing("the connection was lost"),
+            Self::Closed(rejection) if rejection.to_string().contains(SUBSCRIPTION_REJECTED) => {
+                LinkProblem::lasting(format!(
+                    "{rejection}. Allow the link's user to subscribe to the filters of --down"
+                ))
+            }
+            Self::Closed(rejection) if rejection.reason == ReasonCode::NOT_AUTHORIZED => {
+                LinkProblem::lasting(
+                    "the other cluster has withdrawn a right of the link's user. Allow it to subscribe to the filters of --down",
+                )
+            }
+            Self::Closed(Rejection { reason, .. }) | Self::Refused(Refusal { reason, .. }) => {
+                LinkProblem::passing(format!("the connection for commands was closed: {reason}"))
+            }
+            Self::Rejected(_) => LinkProblem::lasting(self.to_string()),
+            _ => LinkProblem::passing(self.to_string()),
+        }
+    }
 }
 
 /// A CONNECT that resumes the session `client_id`.
@@ -112,9 +140,14 @@ pub(super) struct Link {
     pub(super) is_resumed: bool,
 }
 
-pub(super) async fn dial(hub: &Hub, bridge: &BridgeDefinition) -> Result<Dialed, NetError> {
+pub(super) async fn dial(hub: &Hub, bridge: &BridgeDefinition) -> Result<Dialed, BridgeFailure> {
+    if let Some(link) = bridge.link {
+        let links = hub.ctx.links.get().expect("the server has set it");
+        let (reader, writer) = links.connect(link).await.map_err(BridgeFailure::Link)?;
+        return Ok((reader, writer, None));
+    }
     let dialer = Arc::clone(&hub.ctx.dialer.lock());
-    dialer.dial(bridge, TIMEOUT).await
+    Ok(dialer.dial(bridge, TIMEOUT).await?)
 }
 
 /// Logs in with the newest protocol that the remote broker accepts. Only a CONNACK leads to an older

@@ -5,7 +5,7 @@
 //!   ^----------------- publishes ------------'
 //! ```
 //! A bridge runs on the broker that coordinates its session, and the session's owner fences any
-//! other. Its buffer is the log.
+//! other. Its buffer is the log. A link with `--down` has a bridge too, which only receives.
 
 mod handshake;
 mod notification;
@@ -17,12 +17,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use highwater_metadata::bridges::LINK_BRIDGE_PREFIX;
 use highwater_runtime::interval;
 use highwater_runtime::task::timeout;
 
 use self::runner::BridgeRunner;
-use crate::context::bridges::BridgeStatus;
-use crate::context::dialer::BridgeDialer;
+use crate::context::bridges::{BridgeStatus, definitions};
+use crate::context::dialer::{BridgeDialer, LinkConnector};
 use crate::frontend::{Hub, MqttFrontend};
 
 impl MqttFrontend {
@@ -31,9 +32,16 @@ impl MqttFrontend {
         *self.ctx.dialer.lock() = dialer;
     }
 
-    /// The bridges that run on this broker, by name.
+    /// Sets how links take their commands. Call it once, before the first [`Hub`] is created.
+    pub fn set_link_connector(&self, connector: Box<dyn LinkConnector>) {
+        assert!(self.ctx.links.set(connector).is_ok(), "it is set once");
+    }
+
+    /// The bridges of the setting that run on this broker, by name.
     pub fn bridges(&self) -> BTreeMap<String, BridgeStatus> {
-        self.ctx.bridges.lock().clone()
+        let mut bridges = self.ctx.bridges.lock().clone();
+        bridges.retain(|name, _| !name.starts_with(LINK_BRIDGE_PREFIX));
+        bridges
     }
 }
 
@@ -43,8 +51,8 @@ pub(crate) async fn supervise(hub: Rc<Hub>) {
     let (ctx, changes) = (&hub.ctx, hub.ctx.metadata_watch.bridges());
     while !ctx.broker.is_stopping() {
         drop(changes.take());
-        let settings = ctx.broker.settings();
-        for definition in &settings.mqtt_bridges {
+        let definitions = definitions(&ctx.broker);
+        for definition in &definitions {
             let bridge = BridgeRunner::new(&hub, definition);
             if !ctx.bridges.lock().contains_key(&definition.name)
                 && hub
@@ -62,7 +70,7 @@ pub(crate) async fn supervise(hub: Rc<Hub>) {
                 hub.runtime().spawn("mqtt bridge", bridge.run());
             }
         }
-        if settings.mqtt_bridges.is_empty() {
+        if definitions.is_empty() {
             changes.notified().await;
         } else {
             timeout(hub.runtime(), interval::TICK, changes.notified()).await;

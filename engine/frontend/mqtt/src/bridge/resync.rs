@@ -39,6 +39,11 @@ impl ResyncTask<'_> {
     /// Poll it before the connection's driver.
     pub(super) async fn run(&self) {
         let bridge = self.bridge;
+        if bridge.link.is_some() {
+            // Each command arrives once, also a retained one, so there is nothing to compare.
+            self.state().phase = Phase::Sending;
+            return self.subscribe(RetainHandling::Never);
+        }
         let backlog_ends: StartOffsets = self.hub.delivery.tailer.positions().into_iter().collect();
         self.state().copies = topics::retained_partition(&self.hub.ctx.broker);
         self.state().free_len = self.hub.ctx.broker.settings().memory.budget.limit / 80;

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_metadata::acl::Identity;
-use highwater_metadata::bridges::BridgeDefinition;
+use highwater_metadata::bridges::{BridgeDefinition, LINK_BRIDGE_PREFIX};
+use highwater_protocol_admin::links::{CommandsState, LinkProblem};
 use highwater_protocol_mqtt::{Connect, ReasonCode, Version};
 use highwater_runtime::task::{Either, select_biased, timeout};
 use highwater_runtime::{Backoff, LogLimiter, info, interval, warn};
@@ -24,7 +25,7 @@ use super::notification::Notification;
 use super::resync::ResyncTask;
 use super::retry::Retries;
 use crate::connection::{Connection, Driver, claim};
-use crate::context::bridges::{BRIDGE_ID_PREFIX, BridgeStatus};
+use crate::context::bridges::{BRIDGE_ID_PREFIX, BridgeStatus, current};
 use crate::frontend::Hub;
 use crate::publish::exactly_once::RoundOwner;
 use crate::session::{ClientOptions, End, Subscription};
@@ -74,11 +75,7 @@ impl BridgeRunner {
     pub(super) fn must_run(&self) -> bool {
         let Hub { ctx, frontend, .. } = &*self.hub;
         !ctx.is_unavailable()
-            && ctx
-                .broker
-                .settings()
-                .mqtt_bridges
-                .contains(&self.definition)
+            && current(&ctx.broker, &self.definition).as_ref() == Some(&self.definition)
             && matches!(
                 frontend.store.coordinators.shard(&self.client_id),
                 Ok(Some(_))
@@ -97,14 +94,8 @@ impl BridgeRunner {
             }
         };
         select_biased(Box::pin(sessions), Box::pin(self.count_backlog())).await;
-        if hub
-            .ctx
-            .broker
-            .settings()
-            .mqtt_bridges
-            .iter()
-            .all(|it| it.name != *name)
-        {
+        self.set_link_state(CommandsState::Stopped);
+        if current(&hub.ctx.broker, &self.definition).is_none() {
             timeout(
                 hub.runtime(),
                 DELETE_TIMEOUT,
@@ -158,6 +149,8 @@ impl BridgeRunner {
         );
         let mut identity = (hub.ctx.security).identity(user.unwrap_or(Identity::ANONYMOUS), host);
         identity.is_bridge = true;
+        // Only an operator can add a link, and it has no user here.
+        identity.is_exempt |= self.definition.link.is_some();
         let client = (identity, Arc::clone(&self.client_id), (host, 0).into());
         let notification = Notification::new(hub, &self.definition);
         let connect = Connect {
@@ -269,14 +262,16 @@ impl BridgeRunner {
         self.attach(&connection, link).await?;
         runtime.mark("mqtt.bridge-connected");
         let mut stable_at = Some(runtime.mono() + STABLE);
-        let (mut retries, mut must_retry) = (Retries::new(), None);
+        let (mut retries, mut must_retry, mut was_rejected) = (Retries::new(), None, false);
         let mut report = |is_connected| {
             let (received, sent) = connection.session().take_counts();
             if stable_at
                 .take_if(|at| is_connected && runtime.mono() >= *at)
                 .is_some()
             {
-                info!(runtime, "MQTT bridge {name} is connected to {address}");
+                if self.definition.link.is_none() {
+                    info!(runtime, "MQTT bridge {name} is connected to {address}");
+                }
                 self.backoff.replace(Backoff::OUTAGE);
             }
             let mut skips = false;
@@ -287,6 +282,16 @@ impl BridgeRunner {
             if is_connected && step.must_reconnect {
                 must_retry = Some(step.rejected.clone());
             }
+            let is_subscribed =
+                std::mem::take(&mut connection.session().remote().is_newly_subscribed);
+            if self.definition.link.is_some()
+                && (is_subscribed || was_rejected)
+                && step.rejected.is_none()
+            {
+                let filters = self.definition.inbound.iter().map(|it| it.filter.clone());
+                self.set_link_state(CommandsState::Subscribed(filters.collect()));
+            }
+            was_rejected = step.rejected.is_some();
             if step.rejected.is_some() || skips || stable_at.is_none() {
                 self.report_rejected(step.rejected);
             }
@@ -327,13 +332,24 @@ impl BridgeRunner {
         }
     }
 
+    fn set_link_state(&self, state: CommandsState) {
+        if let Some((link, links)) = self.definition.link.zip(self.hub.ctx.links.get()) {
+            links.set_state(link, state);
+        }
+    }
+
     /// Replaces the failure in the status by what is `rejected`, if anything is.
     fn report_rejected(&self, rejected: Option<String>) {
         let (runtime, name) = (self.hub.runtime(), &self.definition.name);
-        let failure = rejected.as_ref().map(|rejected| {
-            format!("{rejected}. Remove the cause, or run `highwater bridge skip {name}`")
-        });
-        if let Some(failure) = &failure
+        let command = match name.strip_prefix(LINK_BRIDGE_PREFIX) {
+            Some(link) => format!("link skip {link}"),
+            None => format!("bridge skip {name}"),
+        };
+        let failure = (rejected.as_ref())
+            .map(|rejected| format!("{rejected}. Remove the cause, or run `highwater {command}`"));
+        if let Some(failure) = failure.as_ref().filter(|_| self.definition.link.is_some()) {
+            self.set_link_state(CommandsState::Failed(LinkProblem::lasting(failure)));
+        } else if let Some(failure) = &failure
             && self.log.allows(runtime.mono())
         {
             warn!(runtime, "MQTT bridge {name} is blocked: {failure}");
@@ -366,7 +382,9 @@ impl BridgeRunner {
         let address = self.address();
         runtime.mark("mqtt.bridge-failed");
         self.update(|it| it.failure = Some(format!("{address}: {failure}")));
-        if self.log.allows(runtime.mono()) {
+        if self.definition.link.is_some() {
+            self.set_link_state(CommandsState::Failed(failure.of_link()));
+        } else if self.log.allows(runtime.mono()) {
             warn!(
                 runtime,
                 "MQTT bridge {name} to {address}: {failure}. It keeps trying"

@@ -10,12 +10,13 @@ use bytes::{Bytes, BytesMut};
 use highwater_broker::{ClientConnection, QuotaClient, StateQuota, Throttle, WritePriority};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
+use highwater_metadata::settings::Protocol;
 use highwater_protocol_mqtt::{
     ConnAck, Connect, Packet, Properties, Property, Publish, ReasonCode, Sender, Version, Will,
 };
 use highwater_runtime::task::timeout;
 use highwater_runtime::{MqttStep, Writer, debug};
-use highwater_types::{Principal, SessionKey, plant};
+use highwater_types::{Principal, SessionKey, SiteKey, plant};
 
 use super::input::{Input, InputError};
 use super::login::{self, LoggedIn};
@@ -58,7 +59,7 @@ pub(super) async fn accept(
     input: &mut Input,
     writer: &mut Writer,
     (client, accepted_at): (&highwater_broker::Accepted, Duration),
-    entry: &Arc<ClientConnection>,
+    entry: (&Arc<ClientConnection>, Option<Box<LoggedIn>>),
 ) -> Option<Box<Driver>> {
     let runtime = hub.runtime();
     let deadline = accepted_at + connect_timeout(hub);
@@ -113,7 +114,7 @@ async fn handshake(
     (input, len): (&mut Input, usize),
     writer: &mut Writer,
     (client, exchange_limit): (&highwater_broker::Accepted, Option<Duration>),
-    entry: &Arc<ClientConnection>,
+    (entry, site): (&Arc<ClientConnection>, Option<Box<LoggedIn>>),
 ) -> Result<Box<Driver>, Option<ReasonCode>> {
     let mut log_in = async |input: &mut Input, limit| {
         let login = Box::pin(login::log_in(hub, (input, len), writer, client));
@@ -130,10 +131,12 @@ async fn handshake(
             })
     };
     let (runtime, arrived_at) = (hub.runtime(), hub.runtime().mono());
-    let login = match exchange_limit {
+    let login = match (site, exchange_limit) {
+        (Some(login), _) => Ok(*login),
         // The login hook has a queue of its own, so that a slow service delays no other login.
-        None if client.listener.security.has_sasl()
-            && !login::uses_hook(hub, &input.buffered()[..len], client) =>
+        (None, None)
+            if client.listener.security.has_sasl()
+                && !login::uses_hook(hub, &input.buffered()[..len], client) =>
         {
             hub.logins
                 .run(runtime, &Principal::address(client.peer.ip()), async || {
@@ -141,12 +144,13 @@ async fn handshake(
                 })
                 .await
         }
-        limit => log_in(input, limit.unwrap_or_else(|| connect_timeout(hub))).await,
+        (None, limit) => log_in(input, limit.unwrap_or_else(|| connect_timeout(hub))).await,
     };
     let mut login = Box::new(login?);
     login.identity.certificate.clone_from(&client.certificate);
     let (connections, listener) = (hub.ctx.broker.connections(), &client.listener);
-    let is_named_by_connect = listener.security.has_sasl() || listener.mqtt_login.trusts_username;
+    let is_named_by_connect =
+        !is_site(client) && (listener.security.has_sasl() || listener.mqtt_login.trusts_username);
     if is_named_by_connect && !connections.log_in(entry, listener, &login.identity) {
         return Err(Some(ReasonCode::QUOTA_EXCEEDED));
     }
@@ -355,7 +359,7 @@ async fn admit(
     let client_id = choose_client_id(hub, &sent, &identity, client)?;
     let connect = &Connect {
         // An id that the broker has made up stays empty here: it has no session to take over.
-        client_id: if client.listener.mqtt_login.replaces_client_id {
+        client_id: if replaces_client_id(client) {
             &client_id
         } else {
             sent.client_id
@@ -371,7 +375,17 @@ async fn admit(
         .min(hub.ctx.settings.outbound_aliases_max);
     options.mechanism = exchange.as_ref().map(|(mechanism, _)| *mechanism);
     check(hub, connect, peer)?;
-    if !hub.delivery.acls.may_connect(&identity, connect.client_id) {
+    if SiteKey::is_client_id(connect.client_id) != is_site(client) {
+        let (reason, why) = (
+            ReasonCode::CLIENT_IDENTIFIER_NOT_VALID,
+            "$site/ is for the client ids of links",
+        );
+        hub.ctx
+            .client_log
+            .closed(peer, connect.client_id, reason, why);
+        return Err(reason);
+    }
+    if !is_site(client) && !hub.delivery.acls.may_connect(&identity, connect.client_id) {
         return Err(ReasonCode::NOT_AUTHORIZED);
     }
     let is_drained = hub.ctx.moves_clients();
@@ -433,6 +447,15 @@ async fn admit(
     Ok(driver)
 }
 
+/// Whether a link has switched the connection of `client` to MQTT.
+fn is_site(client: &highwater_broker::Accepted) -> bool {
+    client.listener.protocol == Protocol::Kafka
+}
+
+fn replaces_client_id(client: &highwater_broker::Accepted) -> bool {
+    client.listener.mqtt_login.replaces_client_id && !is_site(client)
+}
+
 /// The client id of the connection: the user name, the id in `connect`, or a new one.
 fn choose_client_id(
     hub: &Hub,
@@ -440,7 +463,7 @@ fn choose_client_id(
     identity: &Identity,
     client: &highwater_broker::Accepted,
 ) -> Result<Arc<str>, ReasonCode> {
-    if client.listener.mqtt_login.replaces_client_id {
+    if replaces_client_id(client) {
         let user = Some(identity.user()).filter(|it| *it != Identity::ANONYMOUS);
         let user = user
             .or(connect.username)

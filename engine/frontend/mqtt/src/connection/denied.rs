@@ -30,7 +30,7 @@ pub(super) fn is_allowed(
         })
 }
 
-/// Whether `delivery`, which is denied, must wait because its bridge has lost the right to every filter
+/// Whether `delivery`, which is denied, must wait because its bridge or site has lost the right to every filter
 /// that matches it. A name that the ACLs exclude from an allowed filter is not to be forwarded.
 #[cold]
 pub(super) fn stops_bridge(
@@ -41,7 +41,7 @@ pub(super) fn stops_bridge(
     let Connection {
         hub, subscriber, ..
     } = connection;
-    if !subscriber.client_id.starts_with(BRIDGE_ID_PREFIX) {
+    if !subscriber.client_id.starts_with(BRIDGE_ID_PREFIX) && !subscriber.is_site {
         return false;
     }
     let name = queued.set.publish(queued.set.entry(delivery.index)).topic;

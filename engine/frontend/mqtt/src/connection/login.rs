@@ -28,7 +28,7 @@ use crate::mapping::encode_properties;
 use crate::session::{ClientOptions, Rejection};
 
 /// A client whose identity is known.
-pub(super) struct LoggedIn {
+pub(crate) struct LoggedIn {
     pub(super) identity: Identity,
     /// The method of enhanced authentication, and the server's last message.
     pub(super) exchange: Option<(Mechanism, Vec<u8>)>,
@@ -36,6 +36,18 @@ pub(super) struct LoggedIn {
     pub(super) auth_len: usize,
     /// When the client's token or the decision of the login hook expires, on the monotonic clock.
     pub(super) expires_at: Option<Duration>,
+}
+
+impl LoggedIn {
+    /// A link that has logged in with Kafka's protocol.
+    pub(crate) fn of_site(identity: Identity, expires_at: Option<Duration>) -> Self {
+        Self {
+            identity,
+            exchange: None,
+            auth_len: 0,
+            expires_at,
+        }
+    }
 }
 
 /// Authenticates the client whose valid CONNECT is the first `len` bytes of `input`. The caller

@@ -64,6 +64,7 @@ use crate::store::SessionHandle;
 pub(crate) use connect::connect_timeout;
 pub(crate) use driver::Driver;
 pub(crate) use input::read_within;
+pub(crate) use login::LoggedIn;
 
 /// How long a closing connection may take to send its last responses.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,13 +92,14 @@ pub(crate) struct Connection {
     login: Cell<Option<Box<Login>>>,
 }
 
-/// Serves one connection, which was accepted at `accepted_at`, until either side closes it.
+/// Serves one connection, which was accepted at `accepted_at`, until either side closes it. A site has its
+/// `login` already.
 pub(crate) async fn serve(
     hub: Rc<Hub>,
     reader: Reader,
     mut writer: Writer,
     (client, accepted_at): (highwater_broker::Accepted, Duration),
-    entry: Arc<ClientConnection>,
+    (entry, login): (Arc<ClientConnection>, Option<Box<LoggedIn>>),
 ) {
     hub.delivery.counters.sockets.add_local(1);
     let mut input = Input::new(reader);
@@ -107,7 +109,7 @@ pub(crate) async fn serve(
         &mut input,
         &mut writer,
         (&client, accepted_at),
-        &entry,
+        (&entry, login),
     ))
     .await
     {

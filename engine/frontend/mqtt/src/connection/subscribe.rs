@@ -62,6 +62,13 @@ pub(super) async fn subscribe(connection: &Connection, packet: &[u8]) -> Result<
         unreachable!("the packet was decoded before")
     };
     check_filters(connection, request.filters.map(|(filter, _)| filter))?;
+    if connection.subscriber.is_site {
+        Box::pin(unsubscribe_others(
+            connection,
+            request.filters.map(|(filter, _)| filter).collect(),
+        ))
+        .await?;
+    }
     let id = request
         .properties
         .into_iter()
@@ -91,6 +98,20 @@ pub(super) async fn subscribe(connection: &Connection, packet: &[u8]) -> Result<
         if connection.session().required_snapshot().is_some() {
             Box::pin(connection.save()).await?;
         }
+    }
+    Ok(())
+}
+
+/// A site subscribes to all its filters at once, and does not know which ones it had before.
+async fn unsubscribe_others(connection: &Connection, kept: Vec<&str>) -> Result<(), Rejection> {
+    let subscriptions = connection.subscriber.subscriptions();
+    let others = subscriptions
+        .iter()
+        .filter(|(filter, _)| !kept.contains(filter));
+    let others = Vec::from_iter(others.map(|(filter, _)| filter.to_owned()));
+    drop(subscriptions);
+    for filter in others {
+        connection.unsubscribe(&filter).await?;
     }
     Ok(())
 }

@@ -27,6 +27,34 @@ pub struct BridgeStatus {
     pub sent_count: u64,
 }
 
+/// The bridges of the setting, and those that take the commands of links.
+pub(crate) fn definitions(broker: &Broker) -> Vec<BridgeDefinition> {
+    let (state, mut all) = (
+        broker.metadata().state(),
+        broker.settings().mqtt_bridges.clone(),
+    );
+    all.extend(
+        state
+            .links()
+            .iter()
+            .filter_map(|link| BridgeDefinition::of_link(link)),
+    );
+    all
+}
+
+/// The present definition with the name of `bridge`, unless it was removed.
+pub(crate) fn current(broker: &Broker, bridge: &BridgeDefinition) -> Option<BridgeDefinition> {
+    match bridge.link {
+        Some(id) => BridgeDefinition::of_link(broker.metadata().state().links().get(id)?),
+        None => broker
+            .settings()
+            .mqtt_bridges
+            .iter()
+            .find(|it| it.name == bridge.name)
+            .cloned(),
+    }
+}
+
 /// The bridge whose local session has `client_id`, unless it was removed.
 pub(crate) fn bridge_of<'a>(
     bridges: &'a [BridgeDefinition],

@@ -43,6 +43,8 @@ pub(crate) struct MqttContext {
     /// By name. A bridge has an entry for as long as its task runs.
     pub(crate) bridges: Lock<BTreeMap<String, BridgeStatus>>,
     pub(crate) dialer: Lock<Arc<dyn BridgeDialer>>,
+    /// Without it, no link takes commands.
+    pub(crate) links: std::sync::OnceLock<Box<dyn dialer::LinkConnector>>,
     pub(crate) host_names: Lock<Arc<HostNames>>,
     pub(crate) sys: SysCounters,
     pub(crate) metadata_watch: MetadataWatch,
@@ -68,6 +70,7 @@ impl MqttContext {
             unreleased: Table::new(MemoryKind::MqttUnreleased, broker.limit_monitor()),
             windows: Table::new(MemoryKind::MqttInFlight, broker.limit_monitor()),
             pipelines: Table::new(MemoryKind::MqttPipelined, broker.limit_monitor()),
+            links: std::sync::OnceLock::new(),
             dialer: Lock::new(Arc::new(broker.runtime().net().clone())),
             sys: SysCounters::new(broker.runtime().mono()),
             client_log: ClientLog::new(broker.runtime().clone()),

@@ -17,7 +17,7 @@ use std::task::Waker;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_mqtt::{QoS, ReasonCode};
 use highwater_runtime::Charge;
-use highwater_types::{Offset, SessionKey, TopicId, TopicIdPartition};
+use highwater_types::{Offset, SessionKey, SiteKey, TopicId, TopicIdPartition, plant};
 
 use super::memory::PinnedWrite;
 use super::queue::DeliveryQueue;
@@ -41,6 +41,8 @@ pub(crate) struct Subscriber {
     /// Unique on this core.
     pub(crate) id: u64,
     pub(crate) client_id: Arc<str>,
+    /// Whether it takes the commands for a site, each exactly once whatever its QoS.
+    pub(crate) is_site: bool,
     pub(crate) identity: Identity,
     /// The client's port.
     pub(crate) port: u16,
@@ -73,6 +75,7 @@ impl Subscriber {
         Rc::new(Self {
             id,
             owner: Owner::of(identity.owner()),
+            is_site: SiteKey::is_client_id(&client_id),
             client_id,
             identity,
             port,
@@ -105,10 +108,10 @@ impl Subscriber {
     }
 
     /// Whether `message` waits for the session whatever its QoS: a bridge must not lose a change of
-    /// the retained state.
+    /// the retained state, and a site no command.
     #[inline]
     pub(super) fn must_keep(&self, message: &Message<'_>) -> bool {
-        message.fields.retain && self.client_id.starts_with(BRIDGE_ID_PREFIX)
+        self.is_site || message.fields.retain && self.client_id.starts_with(BRIDGE_ID_PREFIX)
     }
 
     /// Which copies of deleted messages the session reads, if it has these topic `filters`.
@@ -125,6 +128,10 @@ impl Subscriber {
     #[inline]
     pub(crate) fn qos_of(&self, message: &Message<'_>) -> QoS {
         match message.qos() {
+            _ if self.is_site => {
+                plant!("site-commands-keep-qos" => return message.qos());
+                QoS::ExactlyOnce
+            }
             QoS::AtMostOnce if self.must_keep(message) => QoS::AtLeastOnce,
             qos => qos,
         }

@@ -53,7 +53,7 @@ pub(crate) use end::{End, Rejection};
 pub(crate) use options::{ClientOptions, Limits};
 pub(crate) use receive::{Received, Request, Route, Verdict};
 pub(crate) use reference::{Reference, Ticket};
-pub(crate) use remote::Remote;
+pub(crate) use remote::{Remote, SUBSCRIPTION_REJECTED};
 pub(crate) use send::Outgoing;
 pub(crate) use snapshots::SnapshotId;
 pub(crate) use subscriptions::{

@@ -12,6 +12,7 @@ use highwater_types::plant;
 
 use super::ledger::State;
 use super::rejected::Rejected;
+use super::remote::SUBSCRIPTION_REJECTED;
 use super::responses::Response;
 use super::{Effect, End, Rejection, Session};
 use crate::mapping::checksum;
@@ -111,8 +112,11 @@ impl Session {
                     .map(|it| ReasonCode(*it))
                     .find(|it| it.is_error())
                 {
-                    let why = format_args!("the remote broker rejected a subscription: {reason}");
+                    let why = format_args!("{SUBSCRIPTION_REJECTED}: {reason}");
                     return Err(Rejection::new(ReasonCode::UNSPECIFIED_ERROR, why));
+                }
+                if let Some(remote) = &mut self.remote {
+                    remote.is_newly_subscribed = true;
                 }
             }
             Packet::Disconnect(reason) => return self.disconnect(&reason).map(Received::End),

@@ -14,12 +14,17 @@ use super::resync::{Action, Comparison, Resync};
 use super::{Effect, Session};
 use crate::mapping::as_topic_name;
 
+/// The start of the message for a SUBACK with an error.
+pub(crate) const SUBSCRIPTION_REJECTED: &str = "the remote broker rejected a subscription";
+
 /// The topic names of the two brokers differ by their prefixes.
 #[derive(Debug, Default)]
 pub(crate) struct Remote {
     pub(crate) outbound: Vec<BridgeTopic>,
     /// The bridge's subscriptions there. Its remote session may have older ones too.
     pub(crate) inbound: Vec<BridgeTopic>,
+    /// Set when the remote broker confirms them.
+    pub(crate) is_newly_subscribed: bool,
     /// Source: MQTT 5, 3.2.2.3.5.
     pub(crate) is_retain_available: bool,
     /// The messages that were received and accepted, and those that were sent for the first time.

@@ -9,7 +9,7 @@ use highwater_protocol_admin::SessionDescription;
 use highwater_protocol_mqtt::QoS;
 use highwater_runtime::interval;
 use highwater_runtime::task::yield_now;
-use highwater_types::{Offset, SessionInfo, TopicIdPartition};
+use highwater_types::{Offset, SessionInfo, SiteKey, TopicIdPartition};
 
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use crate::context::bridges::BRIDGE_ID_PREFIX;
@@ -102,6 +102,7 @@ async fn count(
     let filters: Vec<&str> = owned.iter().map(String::as_str).collect();
     let has_bridge =
         (sessions.iter()).any(|it| it.description.client_id.starts_with(BRIDGE_ID_PREFIX));
+    let has_site = sessions.iter().any(Counted::is_site);
     while from < end && runtime.mono() < deadline {
         // A count is not worth downloads, and bridges repeat theirs every few seconds.
         if let Some(until) = filtered::tiered_until(router, partition, from, &filters).await {
@@ -125,7 +126,9 @@ async fn count(
                 let mut mapper = RecordMapper::new(router.broker(), partition);
                 let mut matches = Matches::default();
                 for (offset, message) in mapper.messages(records.frames()) {
-                    if message.fields.qos == 0 || has_expired(router.broker(), &message) {
+                    if message.fields.qos == 0 && !has_site
+                        || has_expired(router.broker(), &message)
+                    {
                         continue;
                     }
                     trie.find(message.topic, &mut matches);
@@ -216,5 +219,10 @@ impl Counted {
         let is_own = message.fields.client_id == Some(self.description.client_id.as_bytes());
         offset >= self.start_of(subscription, partition)
             && !(subscription.options.no_local && is_own)
+            && (message.fields.qos > 0 || self.is_site())
+    }
+
+    fn is_site(&self) -> bool {
+        SiteKey::is_client_id(&self.description.client_id)
     }
 }

@@ -8,7 +8,9 @@ use highwater_metadata::bridges::BridgeDefinition;
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_mqtt::QoS;
 use highwater_runtime::task::yield_now;
-use highwater_types::{ClusterLevel, Offset, Principal, SessionInfo, SessionKey, TopicIdPartition};
+use highwater_types::{
+    ClusterLevel, Offset, Principal, SessionInfo, SessionKey, SiteKey, TopicIdPartition,
+};
 
 use crate::context::MqttContext;
 use crate::context::bridges::bridge_of;
@@ -100,7 +102,9 @@ impl KnownReader {
                 acknowledged: stored.options.qos > QoS::AtMostOnce,
                 retained: bridge.is_some(),
                 // A client that has the list of the online clients needs every change of it.
-                all: queues_qos0 || !is_offline && is_presence(&stored.filter),
+                all: queues_qos0
+                    || SiteKey::is_client_id(session.key.client_id())
+                    || !is_offline && is_presence(&stored.filter),
             };
             let Source::Log(own) = stored.source else {
                 continue;

@@ -109,7 +109,7 @@ impl Comparer<'_> {
         check(response.error_code, "DESCRIBE_CONFIGS on the cluster")?;
         let state = self.context.broker.metadata().state();
         let own = BTreeMap::from_iter(state.quotas().iter());
-        let link_id = crate::remote::client_id(&self.view.link.definition);
+        let link_id = self.view.link.definition.client_id();
         let lacking = response.entries.iter().flatten().filter_map(|entry| {
             let parts = entry.entity.iter();
             let parts = parts.map(|it| (it.entity_type.as_str(), it.entity_name.as_deref()));

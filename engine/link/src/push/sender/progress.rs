@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_types::{PushProgress, TopicIdPartition};
 
-use super::{PartitionPair, Sender, pairs_of};
+use super::{Sender, pairs_of};
 use crate::push::batch::Batch;
 use crate::push::chunk::Chunk;
 use crate::push::destination::Destination;
@@ -50,7 +50,7 @@ impl Sender {
             .range_mut(pairs_of(key))
             .filter(|(_, destination)| source.is_paused || destination.is_stored)
             .filter_map(|(pair, destination)| {
-                Some((pair.remote, destination.store(&self.remote_cluster_id)?))
+                Some((pair.slot, destination.store(&self.remote_cluster_id)?))
             })
             .collect();
         source.progress(unacknowledged)
@@ -84,13 +84,8 @@ impl Sender {
                 self.source_mut(key).hold(remote, chunk);
                 self.add_held(key, chunk.len());
             }
-            let pair = PartitionPair::new(key, remote);
-            let destination = Destination::inherited(&stored, batches);
-            let old = self.destinations.insert(pair, destination);
-            assert!(
-                old.is_none(),
-                "{pair:?} has overtaken its inherited batches"
-            );
+            let pair = self.pair(key, remote);
+            self.add_destination(pair, Destination::inherited(&stored, batches));
             self.schedule(pair, now);
         }
         self.wake(key);

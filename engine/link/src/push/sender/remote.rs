@@ -1,13 +1,12 @@
-//! The sender's side of the other cluster: topics, requests and their outcomes.
+//! The sender's side of the other cluster: requests and their outcomes.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use highwater_protocol_admin::links::LinkProblem;
-use highwater_types::{Offset, ProducerIdAndEpoch, TopicId, plant};
-use uuid::Uuid;
+use highwater_types::{Offset, ProducerIdAndEpoch, plant};
 
-use super::{PartitionPair, Sender, all_of};
+use super::{PartitionPair, Sender};
 use crate::push::arrival::Arrival;
 use crate::push::chunk::Chunk;
 use crate::push::destination::{Attempt, Destination, Effect};
@@ -15,115 +14,30 @@ use crate::push::outcome::{Failure, Outcome};
 use crate::push::source::{Awaited, Stop};
 use crate::push::target::{NO_LEADER, Target};
 
-/// Topics.
+/// Destinations.
 impl Sender {
-    /// The local topics whose remote topics are needed.
-    pub(in crate::push) fn topics(&self) -> impl Iterator<Item = TopicId> {
-        self.targets.keys().copied()
+    pub(super) fn add_destination(&mut self, pair: PartitionPair, destination: Destination) {
+        let old = self.destinations.insert(pair, destination);
+        assert!(
+            old.is_none(),
+            "{pair:?} has overtaken its inherited batches"
+        );
+        self.pairs_by_topic
+            .entry(pair.remote.topic)
+            .or_default()
+            .insert(pair);
     }
 
-    /// When the metadata of [`Sender::topics`] should be fetched.
-    pub(in crate::push) fn metadata_at(&self) -> Option<Duration> {
-        self.metadata_at
-    }
-
-    pub(in crate::push) fn request_metadata(&mut self, at: Duration) {
-        self.metadata_at = Some(self.metadata_at.map_or(at, |earlier| earlier.min(at)));
-    }
-
-    /// Records that the metadata is being fetched. The caller retries until that succeeds.
-    pub(in crate::push) fn begin_metadata(&mut self) {
-        self.metadata_at = None;
-    }
-
-    /// Records the id of the remote topic of `topic`, and the leader of each of its partitions.
-    pub(in crate::push) fn set_topic(
-        &mut self,
-        topic: TopicId,
-        id: Uuid,
-        leaders: Vec<i32>,
-        now: Duration,
-    ) {
-        let Some(target) = self.targets.get(&topic) else {
-            return;
-        };
-        if target.is_replaced_by(id, leaders.len()) {
-            self.marks.push("link.push-topic-recreated");
-            self.forget_topic(topic, now);
-        }
-        let pairs = self.pairs(pairs_of_topic(topic));
-        let target = self.targets.entry(topic).or_default();
-        let before = Vec::from_iter(pairs.iter().map(|pair| target.leader(pair.remote)));
-        let was_unknown = target.partition_count() == 0;
-        target.update(id, leaders, now);
-        for (pair, before) in pairs.into_iter().zip(before) {
-            if self.leader(pair) != before {
-                self.update(pair, now, |destination, _| destination.retry_at = now);
-            }
-        }
-        if was_unknown {
-            let keys = Vec::from_iter(self.sources.range(all_of(topic)).map(|(key, _)| *key));
-            keys.into_iter().for_each(|key| self.wake(key));
-        }
-    }
-
-    /// Records that the remote topic of `topic` cannot be used. Returns whether records wait for it,
-    /// and a backoff has passed since this last returned true.
-    pub(in crate::push) fn fail_topic(
-        &mut self,
-        topic: TopicId,
-        problem: LinkProblem,
-        now: Duration,
-    ) -> bool {
-        let Some(target) = self.targets.get_mut(&topic) else {
-            return false;
-        };
-        let is_due = target.fail(problem, now);
-        if target.is_wanted {
-            self.want_topic(topic, now);
-        }
-        is_due
-    }
-
-    /// Records the cluster to which the link leads. Forgets the producer and the topics of an earlier one.
-    pub(in crate::push) fn set_cluster(&mut self, id: &str, now: Duration) {
-        if self.remote_cluster_id == id {
-            return;
-        }
-        id.clone_into(&mut self.remote_cluster_id);
-        for topic in Vec::from_iter(self.topics()) {
-            self.forget_topic(topic, now);
-        }
-        self.producer = None;
-    }
-
-    pub(super) fn want_topic(&mut self, topic: TopicId, now: Duration) {
-        let target = self.targets.entry(topic).or_default();
-        target.is_wanted = true;
-        let at = target.retry_at.max(now);
-        self.request_metadata(at);
-    }
-
-    /// Drops all that is held for the remote topic of `topic`. Its sources look it up again.
-    pub(super) fn forget_topic(&mut self, topic: TopicId, now: Duration) {
-        self.remove_destinations(pairs_of_topic(topic), now);
-        self.targets.remove(&topic);
-        for key in Vec::from_iter(self.sources.range(all_of(topic)).map(|(key, _)| *key)) {
-            let source = self.source_mut(key);
-            source.awaits = None;
-            source.move_cursor(source.cursor);
-            self.wake(key);
-        }
-    }
-
-    pub(super) fn remove_destinations(
-        &mut self,
-        range: RangeInclusive<PartitionPair>,
-        now: Duration,
-    ) {
-        for pair in self.pairs(range) {
+    pub(super) fn remove_destinations(&mut self, pairs: Vec<PartitionPair>, now: Duration) {
+        for pair in pairs {
             self.update(pair, now, Destination::clear);
             self.destinations.remove(&pair);
+            let topic = pair.remote.topic;
+            let of_topic = self.pairs_by_topic.get_mut(&topic).expect("it was added");
+            of_topic.remove(&pair);
+            if of_topic.is_empty() {
+                self.pairs_by_topic.remove(&topic);
+            }
         }
     }
 
@@ -135,9 +49,9 @@ impl Sender {
             .collect()
     }
 
-    fn leader(&self, pair: PartitionPair) -> i32 {
-        let target = self.targets.get(&pair.topic);
-        target.map_or(NO_LEADER, |target| target.leader(pair.remote))
+    pub(super) fn leader(&self, pair: PartitionPair) -> i32 {
+        let target = self.targets.get(&pair.remote.topic);
+        target.map_or(NO_LEADER, |target| target.leader(pair.remote.index))
     }
 }
 
@@ -153,20 +67,15 @@ impl Sender {
         self.producer = Some(producer);
         self.producer_partitions.clear();
         let mut awaiting = std::mem::take(&mut self.awaiting_producer);
-        awaiting.retain(|&(topic, remote), locals| {
-            while let Some(local) = locals.pop_first() {
-                let pair = PartitionPair {
-                    topic,
-                    local,
-                    remote,
-                };
+        awaiting.retain(|_, pairs| {
+            while let Some(pair) = pairs.pop_first() {
                 let has_taken = self.lacks_producer(pair) && self.take_producer(pair);
                 self.schedule(pair, now);
                 if has_taken {
                     break;
                 }
             }
-            !locals.is_empty()
+            !pairs.is_empty()
         });
         self.awaiting_producer = awaiting;
     }
@@ -179,8 +88,7 @@ impl Sender {
     /// Gives the current producer to the destination `pair`, unless its remote partition has had it.
     fn take_producer(&mut self, pair: PartitionPair) -> bool {
         plant!("link-shares-producer" => self.producer_partitions.clear());
-        let is_unused =
-            self.producer.is_some() && self.producer_partitions.insert(pair.remote_partition());
+        let is_unused = self.producer.is_some() && self.producer_partitions.insert(pair.remote);
         if is_unused {
             let destination = self.destinations.get_mut(&pair).expect("it has records");
             destination.producer = self.producer;
@@ -257,8 +165,8 @@ impl Sender {
             return None;
         }
         if self.lacks_producer(pair) && !self.take_producer(pair) {
-            let awaiting = self.awaiting_producer.entry(pair.remote_partition());
-            awaiting.or_default().insert(pair.local);
+            let awaiting = self.awaiting_producer.entry(pair.remote);
+            awaiting.or_default().insert(pair);
             return None;
         }
         self.serial += 1;
@@ -268,7 +176,8 @@ impl Sender {
             self.lookups.push((pair, query));
             return None;
         }
-        let batch_len_max = len_max.min(self.targets[&pair.topic].batch_len_max);
+        let target = self.targets.get(&pair.remote.topic);
+        let batch_len_max = len_max.min(target.map_or(len_max, |it| it.batch_len_max));
         self.change(pair, now, |destination, _| {
             destination.next_attempt(id, batch_len_max, now)
         })?
@@ -348,7 +257,7 @@ impl Sender {
             if self.unschedule(pair, broker, now)
                 && self.destinations[&pair].in_flight().next().is_none()
             {
-                let failure = failure(self.targets.get(&pair.topic));
+                let failure = failure(self.targets.get(&pair.remote.topic));
                 self.update(pair, now, |destination, effects| {
                     destination.fail(failure, now, effects);
                 });
@@ -362,7 +271,7 @@ impl Sender {
             let leader = destination
                 .scheduled_for
                 .take_if(|leader| *leader == broker);
-            leader.is_some() && destination.has_work(now) && !self.sources[&pair.source()].is_paused
+            leader.is_some() && destination.has_work(now) && !self.sources[&pair.source].is_paused
         })
     }
 
@@ -401,7 +310,7 @@ impl Sender {
         destination.check();
         self.blocked_len += destination.blocked_len();
         if !destination.is_blocked && std::mem::take(&mut destination.is_awaited) {
-            self.wake(pair.source());
+            self.wake(pair.source);
         }
         for effect in effects {
             self.apply(pair, effect, now);
@@ -410,25 +319,27 @@ impl Sender {
     }
 
     fn apply(&mut self, pair: PartitionPair, effect: Effect, now: Duration) {
-        let (topic, index) = (pair.topic, pair.remote);
+        let (topic, index) = (pair.remote.topic, pair.slot);
         match effect {
             Effect::Acknowledged(chunk) => {
                 self.acknowledged_count += chunk.record_count as u64;
-                if let Some(source) = self.release_held(topic, chunk.source, chunk.len()) {
+                if let Some(source) =
+                    self.release_held(pair.source.topic, chunk.source, chunk.len())
+                {
                     source.acknowledge(index, &chunk);
-                    self.wake(pair.source());
+                    self.wake(pair.source);
                 }
             }
             Effect::Dropped(chunk) => self.on_dropped(pair, &chunk),
             Effect::Stopped(stop) => {
                 self.marks.push("link.push-record-rejected");
-                self.source_mut(pair.source()).stop_at(Stop {
+                self.source_mut(pair.source).stop_at(Stop {
                     remote_partition: index,
                     ..stop
                 });
-                if let Some(offset) = self.source_mut(pair.source()).skippable_stop() {
+                if let Some(offset) = self.source_mut(pair.source).skippable_stop() {
                     // If it is in flight again, its next rejection skips it.
-                    _ = self.skip(pair.source(), offset);
+                    _ = self.skip(pair.source, offset);
                 }
             }
             Effect::TooLarge(len) => {
@@ -450,20 +361,18 @@ impl Sender {
 
     fn on_dropped(&mut self, pair: PartitionPair, chunk: &Chunk) {
         let is_blocked = self.destinations[&pair].is_blocked;
-        let Some(source) = self.release_held(pair.topic, chunk.source, chunk.len()) else {
+        let Some(source) = self.release_held(pair.source.topic, chunk.source, chunk.len()) else {
             return;
         };
-        source.rewind(pair.remote, chunk);
+        source.rewind(pair.slot, chunk);
         if is_blocked {
-            source.awaits = Some(Awaited::Partition(pair.remote));
-            self.destinations.entry(pair).or_default().is_awaited = true;
+            source.awaits = Some(Awaited::Partition(pair.slot));
+            self.destinations
+                .get_mut(&pair)
+                .expect("it is blocked")
+                .is_awaited = true;
         } else {
-            self.wake(pair.source());
+            self.wake(pair.source);
         }
     }
-}
-
-fn pairs_of_topic(topic: TopicId) -> RangeInclusive<PartitionPair> {
-    let (first, last) = all_of(topic).into_inner();
-    PartitionPair::new(first, 0)..=PartitionPair::new(last, u32::MAX)
 }

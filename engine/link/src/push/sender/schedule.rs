@@ -16,7 +16,7 @@ pub(super) struct Schedule {
 #[derive(Debug, Default)]
 struct Queues {
     turns: VecDeque<RemotePartition>,
-    locals: BTreeMap<RemotePartition, VecDeque<u32>>,
+    locals: BTreeMap<RemotePartition, VecDeque<PartitionPair>>,
 }
 
 impl Schedule {
@@ -32,20 +32,20 @@ impl Schedule {
 
     pub(super) fn push(&mut self, leader: i32, pair: PartitionPair) {
         let queues = self.by_leader.entry(leader).or_default();
-        let locals = queues.locals.entry(pair.remote_partition()).or_default();
+        let locals = queues.locals.entry(pair.remote).or_default();
         if locals.is_empty() {
-            queues.turns.push_back(pair.remote_partition());
+            queues.turns.push_back(pair.remote);
         }
-        locals.push_back(pair.local);
+        locals.push_back(pair);
     }
 
     /// Takes a destination of the remote partition whose turn it is. Also returns whether that has more,
     /// in which case its turn lasts until [`Schedule::end_turn`].
     pub(super) fn pop(&mut self, leader: i32) -> Option<(PartitionPair, bool)> {
         let queues = self.by_leader.get_mut(&leader)?;
-        let key @ (topic, remote) = queues.turns[0];
+        let key = queues.turns[0];
         let locals = queues.locals.get_mut(&key).expect("it has a turn");
-        let local = locals.pop_front().expect("an empty queue is removed");
+        let pair = locals.pop_front().expect("an empty queue is removed");
         let has_more = !locals.is_empty();
         if !has_more {
             queues.locals.remove(&key);
@@ -54,11 +54,6 @@ impl Schedule {
                 self.by_leader.remove(&leader);
             }
         }
-        let pair = PartitionPair {
-            topic,
-            local,
-            remote,
-        };
         Some((pair, has_more))
     }
 
@@ -78,26 +73,23 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use highwater_types::TopicId;
+    use highwater_types::{TopicId, TopicIdPartition};
 
     use super::*;
+    use crate::push::sender::first_pair;
 
     #[test]
     fn remote_partitions_take_turns_however_many_local_ones_wait_for_each() {
         let mut schedule = Schedule::default();
         for (local, remote) in [(0, 0), (1, 0), (2, 0), (0, 1)] {
-            let topic = TopicId::NONE;
-            let pair = PartitionPair {
-                topic,
-                local,
-                remote,
-            };
+            let mut pair = first_pair(TopicIdPartition::new(TopicId::NONE, local), remote);
+            pair.remote.index = remote;
             schedule.push(7, pair);
         }
         assert_eq!(schedule.remote_count(7), 2);
         let mut order = Vec::new();
         while let Some((pair, has_more)) = schedule.pop(7) {
-            order.push((pair.local, pair.remote));
+            order.push((pair.source.partition, pair.slot));
             if has_more {
                 schedule.end_turn(7);
             }

@@ -4,10 +4,9 @@ mod model;
 
 use std::time::Duration;
 
-use highwater_types::{Offset, TopicId};
-use uuid::Uuid;
+use highwater_types::Offset;
 
-use self::model::{BROKER, Faults, Model, PARTITION_COUNT, RECORD_COUNT, key};
+use self::model::{Faults, Model, PARTITION_COUNT, RECORD_COUNT, key};
 use crate::push::source::SkipError;
 
 const SEEDS: std::ops::Range<u64> = 0..60;
@@ -46,6 +45,25 @@ fn rejections_restarts_transfers_and_added_partitions_repeat_no_record_either() 
         };
         assert_eq!(pushed(seed, faults).repeat_count(), 0, "seed {seed}");
     }
+}
+
+#[test]
+fn changes_of_the_remote_rules_repeat_and_reorder_no_record() {
+    let mut misplaced_count = 0;
+    for seed in SEEDS {
+        let faults = Faults {
+            loses_messages: true,
+            rejects_records: seed % 2 == 0,
+            restarts_cleanly: true,
+            transfers_leaders: true,
+            changes_rules: true,
+            ..Faults::default()
+        };
+        let model = pushed(seed, faults);
+        assert_eq!(model.repeat_count(), 0, "seed {seed}");
+        misplaced_count += usize::from(model.sender.marks.contains(&"link.push-misplaced"));
+    }
+    assert!(misplaced_count > 0, "the faults have had no effect");
 }
 
 #[test]
@@ -98,10 +116,7 @@ fn continued_with_two_partitions(seed: u64) -> Model {
     model.run_until(|model| model.in_flight_max > 1);
     model.run(10);
     model.restart();
-    let (sender, topic) = (&mut model.sender, TopicId::NONE);
-    sender.want_topic(topic, model.now);
-    sender.begin_metadata();
-    sender.set_topic(topic, Uuid::nil(), vec![BROKER; 2], model.now);
+    model.send_metadata(2);
     model
 }
 

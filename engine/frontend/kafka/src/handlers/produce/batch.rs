@@ -4,14 +4,19 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_broker::access::{AppendRejection, append_to_leader, awaits_packer, message_topics};
+use highwater_broker::access::{
+    AppendRejection, BatchSender, append_to_leader, awaits_packer, message_topics,
+};
 use highwater_broker::{Broker, Catalog, HostedPartition, TopicEntry};
 use highwater_log::{AppendError, ProducerRejection};
 use highwater_metadata::mapping::Mapping;
 use highwater_metadata::settings::{TimestampType, TopicSettings};
 use highwater_partition::{Acks, Appended, Partition, ProduceError};
+use highwater_protocol_admin::sites::MISPLACED;
 use highwater_protocol_kafka::batch::{self, BatchError, Limits, Timestamps};
-use highwater_types::{LimitExceeded, ProducerIdAndEpoch, Resource, TopicIdPartition, plant};
+use highwater_types::{
+    LimitExceeded, ProducerIdAndEpoch, Resource, RoutingEpoch, TopicIdPartition, plant,
+};
 
 use super::recompress::topic_codec;
 use crate::KafkaFrontend;
@@ -50,6 +55,8 @@ pub(super) struct BatchAppender<'a> {
     pub(super) is_over_quota: bool,
     /// The next batch in its topic's codec, if it arrived in another one.
     pub(super) recompressed: Cell<Option<Bytes>>,
+    /// The routing epoch by which a link has placed the next batch.
+    pub(super) placed_in: Cell<Option<RoutingEpoch>>,
 }
 
 impl BatchAppender<'_> {
@@ -158,7 +165,8 @@ impl BatchAppender<'_> {
             ));
         }
         let now_ms = self.broker.runtime().wall_ms();
-        let limits = limits(self.version, &topic.settings, now_ms);
+        let mut limits = limits(self.version, &topic.settings, now_ms);
+        self.raise_for_pushed(topic, &mut limits);
         let mut scratch = self.frontend.scratch.take();
         let decoded = batch::decode(wire, &limits, &mut scratch);
         self.frontend.scratch.put(scratch);
@@ -172,6 +180,7 @@ impl BatchAppender<'_> {
         if topic.settings.cleanup_policy.compact {
             decoded.check_keys()?;
         }
+        self.check_pushed(topic, &decoded.batch, self.placed_in.get())?;
         if decoded.has_headers && !self.context.access.is_exempt() {
             self.check_publisher_headers(topic.id, &decoded.batch)?;
             self.check_retained(topic.id, &decoded.batch)?;
@@ -201,7 +210,10 @@ impl BatchAppender<'_> {
         });
         let original =
             original.or_else(|| self.recompressed.take().filter(|_| decoded.is_original));
-        let sender = Some(self.context.access.identity.owner());
+        let sender = Some(BatchSender {
+            principal: self.context.principal(),
+            routing_epoch: self.placed_in.get(),
+        });
         let appended = append_to_leader(
             self.broker,
             partition,
@@ -234,6 +246,9 @@ impl BatchAppender<'_> {
                 records: vec![(index as _, why.clone())],
                 ..BatchRejection::new(ResponseError::InvalidRecord, why)
             },
+            AppendRejection::Misplaced => {
+                BatchRejection::new(rejection.wire(), MISPLACED.to_owned())
+            }
             other => BatchRejection::new(other.wire(), other.to_string()),
         })
     }

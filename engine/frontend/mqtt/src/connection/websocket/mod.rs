@@ -78,7 +78,7 @@ async fn serve(
         reader,
         writer,
         client,
-        entry,
+        (entry, None),
     ));
     select_biased(connection, output.send_pongs()).await;
     if let Some(error) = output.frame_error() {

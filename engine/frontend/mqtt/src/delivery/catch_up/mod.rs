@@ -92,6 +92,7 @@ fn advance(
         return;
     };
     let limit = limit(hub, partition, &subscriber.queue.borrow().cursors);
+    plant!("site-commands-reordered" => let limit = if subscriber.is_site { Offset::MAX } else { limit });
     let next = deliver(
         hub,
         (partition, unread.records.frames()),
@@ -151,6 +152,7 @@ fn next_cursor(
             .partition_by_id(key)
             .is_some_and(|it| it.leader.is_some())
     };
+    plant!("site-commands-reordered" => if subscriber.is_site { return all.min_by_key(|cursor| cursor.1) });
     all.filter(|(partition, cursor, _)| *cursor < limit(hub, *partition, cursors))
         .max_by_key(|(partition, cursor, tail)| (has_leader(*partition), tail.since(*cursor)))
 }

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use highwater_metadata::mapping::MESSAGES_TOPIC;
 use highwater_protocol_admin::links::LinkProblem;
 use highwater_record::NewRecord;
 use highwater_types::{
-    Offset, ProducerEpoch, ProducerId, ProducerIdAndEpoch, PushProgress, TopicId, TopicIdPartition,
+    Offset, PlacementRules, ProducerEpoch, ProducerId, ProducerIdAndEpoch, PushProgress,
+    RoutingEpoch, TopicId, TopicIdPartition,
 };
 use uuid::Uuid;
 
@@ -14,14 +16,16 @@ use crate::push::arrival::{Arrival, Query};
 use crate::push::chunk::ChunkBuilder;
 use crate::push::destination::Attempt;
 use crate::push::outcome::{Cause, Failure, Outcome};
-use crate::push::sender::{PartitionPair, ReadResult, Sender, Window};
+use crate::push::placement::ParsedRules;
+use crate::push::sender::{PartitionPair, ReadResult, RemotePartition, Sender, Window};
 use crate::push::source::ReadPlan;
 
 pub(super) const PARTITION_COUNT: usize = 3;
 /// In each local partition.
 pub(super) const RECORD_COUNT: u64 = 120;
+const TOPIC: &str = "t";
 const KEY_COUNT: u64 = 7;
-pub(super) const BROKER: i32 = 1;
+const BROKER: i32 = 1;
 const WINDOW: Window = Window {
     bytes_max: 1 << 20,
     bytes_useful: 1 << 20,
@@ -37,6 +41,8 @@ pub(super) struct Faults {
     pub(super) rejects_records: bool,
     pub(super) restarts_cleanly: bool,
     pub(super) adds_partitions: bool,
+    /// The other cluster has mapping rules from some time on, and changes them.
+    pub(super) changes_rules: bool,
     pub(super) forgets_producers: bool,
     pub(super) transfers_leaders: bool,
     /// The next leader continues from the last stored progress, however old that is.
@@ -58,10 +64,12 @@ pub(super) struct Model {
     late_requests: Vec<(PartitionPair, Attempt)>,
     responses: Vec<(PartitionPair, u64, Outcome)>,
     pub(super) remote_count: usize,
+    /// `None` while the other cluster has no mapping rules.
+    routing_epoch: Option<RoutingEpoch>,
     /// By remote partition and producer: the first sequence number and size of its last five batches.
-    producers: BTreeMap<(u32, ProducerId), VecDeque<(i32, usize)>>,
+    producers: BTreeMap<(RemotePartition, ProducerId), VecDeque<(i32, usize)>>,
     /// By remote partition and producer: the first sequence number and size of all its batches.
-    log: BTreeMap<(u32, ProducerId), Vec<(i32, usize)>>,
+    log: BTreeMap<(RemotePartition, ProducerId), Vec<(i32, usize)>>,
     lookups: VecDeque<(PartitionPair, Query)>,
     /// Of all remote partitions, in the order of their appends.
     appended: Vec<Record>,
@@ -100,7 +108,7 @@ impl Model {
         };
         for partition in partitions() {
             let progress = PushProgress::default();
-            model.sender.add_source(key(partition), &progress);
+            model.sender.add_source(key(partition), TOPIC, &progress);
             for _ in 0..3 * usize::from(faults.rejects_records) {
                 let offset = Offset(model.below(RECORD_COUNT));
                 model.rejected.insert((partition, offset));
@@ -137,7 +145,7 @@ impl Model {
         self.sender = Sender::default();
         self.reads.clear();
         for (partition, progress) in (0..).zip(&stored) {
-            self.sender.add_source(key(partition), progress);
+            self.sender.add_source(key(partition), TOPIC, progress);
         }
     }
 
@@ -255,10 +263,7 @@ impl Model {
 
     fn send(&mut self) {
         if self.sender.metadata_at().is_some_and(|at| at <= self.now) {
-            self.sender.begin_metadata();
-            let leaders = vec![BROKER; self.remote_count];
-            self.sender
-                .set_topic(TopicId::NONE, Uuid::nil(), leaders, self.now);
+            self.send_metadata(self.remote_count);
         }
         if self.sender.needs_producer() {
             self.producer_count += 1;
@@ -283,6 +288,28 @@ impl Model {
         let destinations = self.sender.destinations.values();
         let counts = destinations.map(|destination| destination.in_flight().count());
         self.in_flight_max = counts.fold(self.in_flight_max, usize::max);
+    }
+
+    /// In each routing epoch, another key has a topic of its own.
+    pub(super) fn send_metadata(&mut self, partition_count: usize) {
+        let (sender, count) = (&mut self.sender, partition_count as u32);
+        sender.want_placement(key(0), self.now);
+        sender.begin_metadata();
+        let rules = self.routing_epoch.and_then(|epoch| {
+            ParsedRules::parse(PlacementRules {
+                text: format!("{} -> {TOPIC}", u64::from(epoch.0) % KEY_COUNT),
+                routing_epoch: Some(epoch),
+                topics: vec![
+                    (MESSAGES_TOPIC.to_owned(), count),
+                    (TOPIC.to_owned(), count),
+                ],
+            })
+        });
+        sender.set_rules(TopicId::NONE, rules);
+        for name in [TOPIC, MESSAGES_TOPIC] {
+            let topic = sender.remote_names.number(name);
+            sender.set_topic(topic, Uuid::nil(), vec![BROKER; partition_count], self.now);
+        }
     }
 
     fn look_up(&mut self, pair: PartitionPair, query: Query) {
@@ -313,16 +340,17 @@ impl Model {
         let outcome = match self.below(30) {
             0 if self.faults.loses_messages => Outcome::NotAppended(failure()),
             1 if self.faults.loses_messages => {
-                self.append(pair.remote, &attempt);
+                self.append(pair, &attempt);
                 Outcome::Unknown(failure())
             }
-            _ => self.append(pair.remote, &attempt),
+            _ => self.append(pair, &attempt),
         };
         self.responses.push((pair, attempt.id, outcome));
     }
 
     /// Like Kafka, validates the records before the sequence number.
-    fn append(&mut self, partition: u32, attempt: &Attempt) -> Outcome {
+    fn append(&mut self, pair: PartitionPair, attempt: &Attempt) -> Outcome {
+        let partition = pair.remote;
         let records = Vec::from_iter(attempt.chunks.iter().flat_map(|chunk| {
             let records = chunk.records();
             records.map(|(offset, _)| (chunk.source.partition, offset))
@@ -347,6 +375,9 @@ impl Model {
             .or_default();
         if known.contains(&batch) {
             return Outcome::Acknowledged;
+        }
+        if pair.routing_epoch.is_some() && pair.routing_epoch != self.routing_epoch {
+            return Outcome::Misplaced(failure());
         }
         if let Some((first, count)) = known.back()
             && (i64::from(*first) + *count as i64) % (1 << 31) != i64::from(attempt.sequence)
@@ -374,7 +405,7 @@ impl Model {
             3..10 if !self.late_requests.is_empty() => {
                 let index = self.below(self.late_requests.len() as u64) as usize;
                 let (pair, attempt) = self.late_requests.remove(index);
-                self.append(pair.remote, &attempt);
+                self.append(pair, &attempt);
             }
             10 if faults.loses_messages => self.sender.fail_broker(BROKER, &failure(), self.now),
             11 if faults.forgets_producers => self.producers.clear(),
@@ -383,7 +414,7 @@ impl Model {
                 let partition = self.below(PARTITION_COUNT as u64) as u32;
                 self.sender.remove_source(key(partition), self.now);
                 self.sender
-                    .add_source(key(partition), &self.stored[partition as usize]);
+                    .add_source(key(partition), TOPIC, &self.stored[partition as usize]);
             }
             14 | 15 if faults.restarts_cleanly => self.restart(),
             16..19 if faults.transfers_leaders => {
@@ -394,9 +425,14 @@ impl Model {
                     self.sender.set_paused(key(partition), false, self.now);
                 } else {
                     self.sender.remove_source(key(partition), self.now);
-                    self.sender.add_source(key(partition), &progress);
+                    self.sender.add_source(key(partition), TOPIC, &progress);
                 }
                 self.stored[partition as usize] = progress;
+            }
+            19..22 if faults.changes_rules => {
+                self.routing_epoch.get_or_insert_default().0 += 1;
+                self.sender
+                    .request_metadata(self.now + Duration::from_secs(self.seed % 3));
             }
             _ => {}
         }
@@ -405,7 +441,7 @@ impl Model {
 
 /// Reads up to `end` from a log in which the key of a record follows from its offset.
 fn read(plan: &ReadPlan, end: Offset) -> ReadResult {
-    if plan.partition_count == 0 {
+    if plan.placement.slot_count == 0 {
         return ReadResult {
             end: plan.from,
             needs_topic: true,
@@ -414,8 +450,8 @@ fn read(plan: &ReadPlan, end: Offset) -> ReadResult {
     }
     let mut builders = BTreeMap::<u32, ChunkBuilder>::new();
     for offset in plan.from.0..end.0 {
-        let index = (offset % KEY_COUNT) as u32 % plan.partition_count;
-        if plan.includes(index, Offset(offset)) {
+        let key = (offset % KEY_COUNT).to_string();
+        if let Some(index) = plan.place(Offset(offset), Some(key.as_bytes()), &mut Vec::new()) {
             let record = NewRecord {
                 timestamp: 0,
                 key: None,
