@@ -11,7 +11,7 @@ use crate::explain::ExplainArgs;
 use crate::keys::parse_time;
 use crate::mutant::Mutant;
 use crate::output::Format;
-use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, Plan};
+use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, Plan, SITE_SEEDS};
 use crate::report::Origin;
 use crate::scenario::Scenario;
 use crate::simulation::Options;
@@ -32,8 +32,8 @@ The guide is docs/contributors/simulation.md.";
 enum Command {
     /// Run many seeds, each with a random cluster, workload and fault schedule.
     ///
-    /// Seeds below 1000000 simulate a single-node broker, the others a cluster, and those from
-    /// 5000000000 on two clusters with links.
+    /// Seeds below 1000000 simulate a single-node broker, the others a cluster, those from
+    /// 5000000000 on two clusters with links, and those from 6000000000 on a centre with two sites.
     /// Each failure is reported with the command that replays it; the batch stops after 8.
     /// One seed in 20 is repeated in another process, to check that it is deterministic.
     #[command(
@@ -53,6 +53,9 @@ enum Command {
         /// Simulate two clusters with links between them.
         #[arg(long, conflicts_with_all = ["cluster", "with"])]
         links: bool,
+        /// Simulate a centre and two sites, which push to it and get commands from it.
+        #[arg(long, conflicts_with_all = ["cluster", "with", "links"])]
+        sites: bool,
         /// Skip the seeds without this workload or kind of client, such as mqtt, share or decommissioner.
         #[arg(long, value_name = "NAME", value_parser = parse_workload)]
         with: Option<&'static str>,
@@ -62,7 +65,7 @@ enum Command {
         /// Also write the result as JSON to this file, for example for ci/inventory.
         #[arg(long, value_name = "FILE")]
         save: Option<std::path::PathBuf>,
-        /// The first seed [default: 1; 1000000 with --cluster; 5000000000 with --links].
+        /// The first seed [default: 1; 1000000 with --cluster; 5000000000 with --links; 6000000000 with --sites].
         #[arg(long, value_name = "SEED")]
         first: Option<u64>,
         #[command(flatten)]
@@ -307,6 +310,7 @@ fn execute(command: Command) -> Result<u8, String> {
             seeds,
             cluster,
             links,
+            sites,
             with,
             coverage,
             save,
@@ -315,22 +319,16 @@ fn execute(command: Command) -> Result<u8, String> {
             bug,
             format,
         } => {
-            let lowest = if links {
-                LINK_SEEDS
-            } else if cluster {
-                CLUSTER_SEEDS
-            } else {
-                1
+            let (lowest, kind) = match (sites, links, cluster) {
+                (true, ..) => (SITE_SEEDS, "Seeds with sites"),
+                (_, true, _) => (LINK_SEEDS, "Seeds with links"),
+                (.., true) => (CLUSTER_SEEDS, "Cluster seeds"),
+                _ => (0, "Seeds"),
             };
-            let first = first.unwrap_or(lowest);
-            if links && first < LINK_SEEDS {
+            let first = first.unwrap_or(lowest.max(1));
+            if first < lowest {
                 return Err(format!(
-                    "Seeds with links start at {LINK_SEEDS}; --first {first} has one cluster."
-                ));
-            }
-            if cluster && first < CLUSTER_SEEDS {
-                return Err(format!(
-                    "Cluster seeds start at {CLUSTER_SEEDS}; --first {first} is a single-node seed."
+                    "{kind} start at {lowest}; --first {first} is below that."
                 ));
             }
             let batch = swarm::Batch {

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use crate::mutant::Mutant;
 use crate::output::line;
-use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, Plan};
+use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, Plan, SITE_SEEDS};
 use crate::simulation;
 use crate::simulation::Outcome;
 use crate::trace::Trace;
@@ -99,6 +99,7 @@ pub fn doctor(only: Option<u64>) -> u8 {
     let seeds = only.map_or(vec![1, CLUSTER_SEEDS], |seed| vec![seed]);
     for seed in seeds {
         let kind = match seed {
+            SITE_SEEDS.. => "three clusters",
             LINK_SEEDS.. => "two clusters",
             CLUSTER_SEEDS.. => "a cluster",
             _ => "a single-node broker",

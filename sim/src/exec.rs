@@ -19,6 +19,9 @@ pub const CLUSTER_SEEDS: u64 = 1_000_000;
 /// The first seed with two clusters and links between them.
 pub const LINK_SEEDS: u64 = 5_000_000_000;
 
+/// The first seed with a centre and two sites.
+pub const SITE_SEEDS: u64 = 6_000_000_000;
+
 /// Polling interval of [`wait`].
 const WAIT_TICK: Duration = Duration::from_millis(100);
 

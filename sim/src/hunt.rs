@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::mutant::{Detector, Mutant, ScenarioFile};
 use crate::output::{Format, Output};
-use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, Plan, counted};
+use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, Plan, SITE_SEEDS, counted};
 use crate::scenario::Scenario;
 use crate::simulation;
 use crate::simulation::Options;
@@ -91,6 +91,9 @@ fn detect(mutant: Mutant, hunt: Hunt) -> Row {
         (Detector::Swarm(seeds), Some(count)) => (None, seeds.start..seeds.start + count),
         (Detector::Scenario(file), Some(count)) if file.name.starts_with("links/") => {
             (None, LINK_SEEDS..LINK_SEEDS + count)
+        }
+        (Detector::Scenario(file), Some(count)) if file.name.starts_with("sites/") => {
+            (None, SITE_SEEDS..SITE_SEEDS + count)
         }
         // Most bugs in the engine need a cluster. The others are found faster without one.
         (Detector::Scenario(_), Some(count)) => {

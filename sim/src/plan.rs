@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 use crate::keys::{Via, Within, key_names, ms, number, yes};
 use crate::mutant::Mutant;
 
-pub use crate::exec::{CLUSTER_SEEDS, LINK_SEEDS};
+pub use crate::exec::{CLUSTER_SEEDS, LINK_SEEDS, SITE_SEEDS};
 pub use bad_disks::{Corruption, DiskChange, FileCorruption, Files};
 pub use clock::Clock;
 pub use cluster::kind;
@@ -201,9 +201,9 @@ pub struct Plan {
     /// The longest allowed gap between two acknowledgements of a partition.
     #[serde(skip)]
     pub unavailability_max: Option<Duration>,
-    /// The brokers, topics and faults of a second cluster. See [`Plan::other_cluster`].
+    /// The brokers, topics and faults of up to two further clusters. See [`Plan::other_clusters`].
     #[serde(skip)]
-    pub(crate) other: Option<Box<Plan>>,
+    pub(crate) others: Vec<Plan>,
     /// A planted bug.
     #[serde(skip)]
     pub mutant: Option<Mutant>,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::client::{API_EVENTS, sent};
-use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, counted};
+use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, SITE_SEEDS, counted};
 use crate::run::Judged;
 use crate::simulation::Outcome;
 use crate::workloads;
@@ -21,6 +21,9 @@ pub use run_report::{Origin, RunReport};
 /// The number of runs with two clusters from which on a batch must reach their coverage events.
 const WITH_LINKS_SEEDS: u64 = 200;
 
+/// The same for the runs with three clusters.
+const WITH_SITES_SEEDS: u64 = 60;
+
 /// Totals over the runs of a batch.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
@@ -30,6 +33,8 @@ pub struct Totals {
     pub clusters: u64,
     /// Number of runs with two clusters, which are not counted in `clusters`.
     pub links: u64,
+    /// Runs with three clusters.
+    pub sites: u64,
     /// Number of runs that violated a property.
     pub failed: u64,
     /// Virtual time of all runs.
@@ -61,7 +66,8 @@ impl Totals {
     pub fn add(&mut self, outcome: &Outcome) {
         self.seeds += 1;
         self.clusters += u64::from((CLUSTER_SEEDS..LINK_SEEDS).contains(&outcome.seed));
-        self.links += u64::from(outcome.seed >= LINK_SEEDS);
+        self.links += u64::from((LINK_SEEDS..SITE_SEEDS).contains(&outcome.seed));
+        self.sites += u64::from(outcome.seed >= SITE_SEEDS);
         self.failed += u64::from(outcome.failure.is_some());
         self.virtual_time += outcome.virtual_time;
         self.acked += outcome.acked;
@@ -90,7 +96,7 @@ impl Totals {
 
     /// The coverage events that a batch of this size must hit but did not.
     pub fn unhit(&self) -> Vec<&'static str> {
-        let single_node = self.seeds - self.clusters - self.links;
+        let single_node = self.seeds - self.clusters - self.links - self.sites;
         let due = |events: &'static [&'static str], there: u64, seeds: u64| {
             let events = if there < seeds { &[] } else { events };
             let count = |event: &str| self.marks.get(event).or(self.fault_counts.get(event));
@@ -108,6 +114,11 @@ impl Totals {
                 workloads::coverage_of_links(),
                 self.links,
                 WITH_LINKS_SEEDS,
+            ))
+            .chain(due(
+                workloads::coverage_of_sites(),
+                self.sites,
+                WITH_SITES_SEEDS,
             ))
             .chain(due(&API_EVENTS, self.clusters, IN_CLUSTERS_SEEDS))
             .collect()

@@ -102,9 +102,9 @@ pub struct Run {
     pub(crate) setup: Setup,
     /// The workloads, in the order in which they start and finish.
     pub(crate) workloads: Vec<Box<dyn Workload>>,
-    /// The second cluster of a run with links. Only the first cluster has it.
-    pub(crate) other: Option<Rc<Run>>,
-    /// The first violation in either cluster.
+    /// The further clusters of a run with links. Only the first cluster has them.
+    pub(crate) others: Vec<Rc<Run>>,
+    /// The first violation in any cluster.
     violation: Rc<OnceCell<Failure>>,
     state: Extensions,
 }
@@ -117,7 +117,7 @@ impl Run {
         world: Rc<SimCluster>,
         trace: Trace,
         marks: Marks,
-        other: Option<Rc<Self>>,
+        (others, violation): (Vec<Rc<Self>>, Rc<OnceCell<Failure>>),
     ) -> Rc<Self> {
         let net = world.net().machine(CLIENTS);
         Rc::new(Self {
@@ -143,10 +143,8 @@ impl Run {
             retention: RefCell::default(),
             remote: RefCell::default(),
             workloads,
-            violation: other
-                .as_ref()
-                .map_or_else(Rc::default, |other| Rc::clone(&other.violation)),
-            other,
+            violation,
+            others,
             state: Extensions::default(),
         })
     }
@@ -321,18 +319,18 @@ impl Run {
         self.violation.get_or_init(|| self.locate(failure));
     }
 
-    /// Makes a `failure` of the second cluster say so. The timeline cannot follow its subject.
+    /// Makes a `failure` of a further cluster say so. The timeline cannot follow its subject.
     pub(crate) fn locate(&self, mut failure: Failure) -> Failure {
-        if self.trace.is_of_other_cluster() {
-            failure.detail = format!("in the other cluster, {}", failure.detail);
+        if let Some(name) = self.trace.cluster_name() {
+            failure.detail = format!("in the {name} cluster, {}", failure.detail);
             failure.subject = Box::default();
         }
         failure
     }
 
-    /// This cluster, and then the other one if there is one.
+    /// This cluster, and then the further ones.
     pub(crate) fn clusters(self: &Rc<Self>) -> impl Iterator<Item = &Rc<Self>> {
-        std::iter::once(self).chain(&self.other)
+        std::iter::once(self).chain(&self.others)
     }
 
     /// Logs a failed request. Only a malformed response is a violation.

@@ -14,6 +14,7 @@ use highwater_metadata::settings::{SettingsLimits, effective_broker_keys};
 
 use crate::keys::Fields;
 use crate::plan::{Plan, Reseed};
+use crate::trace::OTHER_CLUSTERS;
 use crate::workloads;
 
 pub use document::{Document, Key};
@@ -51,11 +52,13 @@ impl Scenario {
         let title = file.text("title")?.ok_or("the scenario has no title")?;
         let safety = file.time("safety")?.unwrap_or(Duration::from_secs(10));
         let mut plan = read_cluster(&file, safety)?;
-        if let Some(fields) = file.table("other")? {
-            let other = read_cluster(&fields, safety)?;
-            fields.done()?;
-            validate(&other)?;
-            plan.other = Some(Box::new(other));
+        for name in OTHER_CLUSTERS {
+            if let Some(fields) = file.table(name)? {
+                let other = read_cluster(&fields, safety)?;
+                fields.done()?;
+                validate(&other)?;
+                plan.others.push(other);
+            }
         }
         plan.remote = file.table("remote")?.map(|it| it.parse()).transpose()?;
         plan.upgrade = file.table_or_empty("upgrade")?.parse()?;

@@ -1,6 +1,6 @@
 //! Runs one seed: startup, faults, healing and checks.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
@@ -251,24 +251,21 @@ fn aborted(seed: u64, trace: &Trace, failure: Failure) -> Outcome {
 /// Builds the brokers and clients of `plan` without starting them.
 pub(crate) fn build(plan: Plan, trace: &Trace, marks: &Marks) -> Rc<Run> {
     highwater_types::override_knobs(plan.knobs());
-    let other = plan.other_cluster().map(|other| {
-        build_cluster(
-            other,
-            Vec::new(),
-            &trace.of_other_cluster(),
-            &Marks::default(),
-            None,
-        )
+    let violation = Rc::default();
+    let others = (1..).zip(plan.other_clusters()).map(|(nth, other)| {
+        let (trace, shared) = (
+            trace.of_other_cluster(nth),
+            (Vec::new(), Rc::clone(&violation)),
+        );
+        build_cluster(other, Vec::new(), &trace, &Marks::default(), shared)
     });
-    let workloads = workloads::of(&plan);
-    let run = build_cluster(plan, workloads, trace, marks, other);
-    if let Some(other) = &run.other {
-        for (from, to) in [(&run, other), (other, &run)] {
-            from.cluster
-                .nodes()
-                .iter()
-                .for_each(|node| node.add_uplink(to.cluster.net()));
-        }
+    let (others, workloads) = (others.collect(), workloads::of(&plan));
+    let run = build_cluster(plan, workloads, trace, marks, (others, violation));
+    // The first cluster reaches the second, and all others reach the first.
+    let links = run.others.iter().map(|other| (other, &run)).enumerate();
+    for (nth, (from, to)) in links.chain(run.others.first().map(|to| (0, (&run, to)))) {
+        let nodes = from.cluster.nodes().iter();
+        nodes.for_each(|node| node.add_uplink(to.cluster.net(), nth as u8));
     }
     run
 }
@@ -278,7 +275,7 @@ fn build_cluster(
     workloads: Vec<Box<dyn Workload>>,
     trace: &Trace,
     marks: &Marks,
-    other: Option<Rc<Run>>,
+    linked: (Vec<Rc<Run>>, Rc<OnceCell<Failure>>),
 ) -> Rc<Run> {
     let seed = plan.seed;
     let net = SimNet::new(seed, Arc::new(VirtualTime));
@@ -306,7 +303,7 @@ fn build_cluster(
     };
     let nodes: Vec<Node> = (1..=plan.brokers).map(node).collect();
     let world = Rc::new(SimCluster::new(&plan, nodes, net, trace, marks));
-    let run = Run::new(plan, workloads, world, trace.clone(), marks.clone(), other);
+    let run = Run::new(plan, workloads, world, trace.clone(), marks.clone(), linked);
     retention::track_tier_ends(&run);
     run
 }
@@ -427,7 +424,7 @@ async fn phases(run: &Rc<Run>) -> Result<Judged, Failure> {
     Ok(judged.get())
 }
 
-/// Runs `step` in both clusters at once, or in the only one.
+/// Runs `step` in all clusters at once.
 async fn in_each_cluster(
     run: &Rc<Run>,
     step: impl AsyncFn(&Rc<Run>) -> Result<(), Failure>,

@@ -20,8 +20,11 @@ pub const VERSION: u32 = 4;
 /// The most events that are kept. Only a run that does not terminate has more.
 const KEPT: usize = 500_000;
 
-/// What is added to the numbers of the second cluster's disks.
+/// What is added to the numbers of the disks for each further cluster.
 const OTHER_DISKS: u8 = 10;
+
+/// The names of the second and the third cluster, in a trace and in a scenario file.
+pub(crate) const OTHER_CLUSTERS: [&str; 2] = ["other", "third"];
 
 /// The start of the fault event that lists the plan.
 pub const PLAN: &str = "plan of seed";
@@ -77,10 +80,11 @@ pub enum Event {
 
 impl Event {
     /// Gives the event a source that the first cluster does not have.
-    fn in_other_cluster(mut self) -> Self {
+    fn in_other_cluster(mut self, nth: u8) -> Self {
+        let name = OTHER_CLUSTERS[usize::from(nth - 1)];
         let (client, what) = match &mut self {
             Self::Disk { node, .. } => {
-                *node += OTHER_DISKS;
+                *node += nth * OTHER_DISKS;
                 return self;
             }
             Self::Fault(what)
@@ -88,10 +92,10 @@ impl Event {
             {
                 return self;
             }
-            Self::Fault(what) => return Self::Fault(format!("other cluster: {what}").into()),
-            Self::Broker { node, what } => (format!("other{node}"), std::mem::take(what)),
-            Self::Mark { node, event } => (format!("other-mark{node}"), (*event).into()),
-            Self::Client { client, what } => (format!("other-{client}"), std::mem::take(what)),
+            Self::Fault(what) => return Self::Fault(format!("{name} cluster: {what}").into()),
+            Self::Broker { node, what } => (format!("{name}{node}"), std::mem::take(what)),
+            Self::Mark { node, event } => (format!("{name}-mark{node}"), (*event).into()),
+            Self::Client { client, what } => (format!("{name}-{client}"), std::mem::take(what)),
         };
         Self::Client {
             client: client.into(),
@@ -126,8 +130,8 @@ impl fmt::Display for Event {
 #[derive(Clone)]
 pub struct Trace {
     inner: Arc<Mutex<Inner>>,
-    /// See [`Trace::of_other_cluster`].
-    is_of_other_cluster: bool,
+    /// 0 for the first cluster. See [`Trace::of_other_cluster`].
+    cluster: u8,
 }
 
 struct Inner {
@@ -194,21 +198,22 @@ impl Trace {
         };
         Self {
             inner: Arc::new(Mutex::new(inner)),
-            is_of_other_cluster: false,
+            cluster: 0,
         }
     }
 
-    /// The same trace for the second cluster of a run. Its events get other sources, and a timeline
-    /// only lists them.
-    pub(crate) fn of_other_cluster(&self) -> Self {
+    /// The same trace for the `nth` further cluster of a run, from 1. Its events get other sources, and a
+    /// timeline only lists them.
+    pub(crate) fn of_other_cluster(&self, nth: u8) -> Self {
         Self {
-            is_of_other_cluster: true,
+            cluster: nth,
             ..self.clone()
         }
     }
 
-    pub(crate) fn is_of_other_cluster(&self) -> bool {
-        self.is_of_other_cluster
+    /// One of [`OTHER_CLUSTERS`], unless this is the trace of the first cluster.
+    pub(crate) fn cluster_name(&self) -> Option<&'static str> {
+        Some(OTHER_CLUSTERS[usize::from(self.cluster.checked_sub(1)?)])
     }
 
     /// Also passes every event to `recorder`, and makes the run report its state to it.
@@ -219,10 +224,7 @@ impl Trace {
 
     /// The recorder, if the run is recorded for a timeline.
     pub(crate) fn recorder(&self) -> Option<Recorder> {
-        self.lock()
-            .recorder
-            .clone()
-            .filter(|_| !self.is_of_other_cluster)
+        self.lock().recorder.clone().filter(|_| self.cluster == 0)
     }
 
     /// Calls `add` if the run is recorded for a timeline. The hash does not change.
@@ -241,8 +243,8 @@ impl Trace {
 
     /// Adds an event that happened at the virtual time `at`.
     pub fn add(&self, at: Duration, event: Event) {
-        let event = if self.is_of_other_cluster {
-            event.in_other_cluster()
+        let event = if self.cluster > 0 {
+            event.in_other_cluster(self.cluster)
         } else {
             event
         };
@@ -250,7 +252,7 @@ impl Trace {
         at.hash(&mut inner.hash);
         event.hash(&mut inner.hash);
         inner.count += 1;
-        let is_other_disk = self.is_of_other_cluster && matches!(event, Event::Disk { .. });
+        let is_other_disk = self.cluster > 0 && matches!(event, Event::Disk { .. });
         if let Some(recorder) = inner.recorder.as_ref().filter(|_| !is_other_disk) {
             add_event(&mut recorder.lock(), at, &event);
         }

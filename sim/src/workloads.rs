@@ -28,7 +28,7 @@ mod vanishing;
 use highwater_sim_runtime::stream;
 
 use crate::keys::Fields;
-use crate::plan::{LINK_SEEDS, Plan, Profile, WorkloadPlans};
+use crate::plan::{LINK_SEEDS, Plan, Profile, SITE_SEEDS, WorkloadPlans};
 use crate::run::Workload;
 
 /// In the order in which they are drawn, started and checked.
@@ -57,6 +57,9 @@ const ALL: &[Kind] = &[
 
 /// The only workload of a run with two clusters.
 const LINKS: Kind = Kind::of::<links::LinksPlan>();
+
+/// The only workload of a run with three clusters.
+const SITES: Kind = Kind::of::<links::SitesPlan>();
 
 /// The associated functions of one workload.
 struct Kind {
@@ -100,8 +103,10 @@ impl Kind {
 impl Plan {
     /// Generates the plan for `seed`.
     pub fn draw(seed: u64) -> Self {
-        if seed >= LINK_SEEDS {
-            return Self::draw_two_clusters(seed, LINKS.draw);
+        match seed {
+            SITE_SEEDS.. => return Self::draw_linked(seed, 2, SITES.draw),
+            LINK_SEEDS.. => return Self::draw_linked(seed, 1, LINKS.draw),
+            _ => {}
         }
         let mut plan = Self::draw_with(seed, |plan| ALL.iter().for_each(|it| (it.draw)(plan)));
         if Profile::of(seed) == Profile::Quiet {
@@ -113,16 +118,17 @@ impl Plan {
 
 /// Adds the workloads of a scenario `file` to `plan`.
 pub(crate) fn parse(file: &Fields<'_>, plan: &mut Plan) -> Result<(), String> {
-    if plan.other.is_some() {
-        return (LINKS.parse)(file, plan);
+    match plan.others.len() {
+        0 => ALL.iter().try_for_each(|it| (it.parse)(file, plan)),
+        1 => (LINKS.parse)(file, plan),
+        _ => (SITES.parse)(file, plan),
     }
-    ALL.iter().try_for_each(|it| (it.parse)(file, plan))
 }
 
 /// The workloads that `plan` has.
 pub(crate) fn of(plan: &Plan) -> Vec<Box<dyn Workload>> {
     ALL.iter()
-        .chain([&LINKS])
+        .chain([&LINKS, &SITES])
         .filter_map(|it| (it.get)(plan))
         .collect()
 }
@@ -135,4 +141,9 @@ pub(crate) fn coverage() -> impl Iterator<Item = &'static [&'static str]> {
 /// [`Workload::coverage`] of the runs with two clusters.
 pub(crate) fn coverage_of_links() -> &'static [&'static str] {
     (LINKS.coverage)()
+}
+
+/// [`Workload::coverage`] of the runs with three clusters.
+pub(crate) fn coverage_of_sites() -> &'static [&'static str] {
+    (SITES.coverage)()
 }

@@ -233,11 +233,12 @@ impl Node {
         &self.inner.net
     }
 
-    /// Connects the machine to the network of another cluster, before its first process starts.
-    pub(crate) fn add_uplink(&self, other: &SimNet) {
+    /// Connects the machine to the network of another cluster, before its first process starts. Its own
+    /// cluster is the `nth` there, from 0.
+    pub(crate) fn add_uplink(&self, other: &SimNet, nth: u8) {
         self.inner
             .uplink
-            .get_or_init(|| Uplink::new(other, self.number()));
+            .get_or_init(|| Uplink::new(other, nth, self.number()));
     }
 
     /// The connection to the network of another cluster, if the run has one.

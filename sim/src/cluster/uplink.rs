@@ -15,26 +15,27 @@ const MACHINE_OFFSET: u8 = 50;
 /// Each cluster has a network of its own, with the same addresses. Links connect through this second
 /// interface, on which the machine accepts no connections, as if it were behind NAT.
 #[derive(Clone)]
-pub(crate) struct Uplink(SimNet);
+pub(crate) struct Uplink {
+    net: SimNet,
+    /// Its number on that network.
+    pub machine: u8,
+}
 
 impl Uplink {
-    /// Connects the broker `node` to the network `other`.
-    pub fn new(other: &SimNet, node: u8) -> Self {
-        Self(other.machine(Self::machine_of(node)))
+    /// Connects the broker `node` of the `nth` cluster that links there, from 0, to the network `other`.
+    pub fn new(other: &SimNet, nth: u8, node: u8) -> Self {
+        let machine = MACHINE_OFFSET + 10 * nth + node;
+        let net = other.machine(machine);
+        Self { net, machine }
     }
 
-    /// The machine number of the broker `node` on the other cluster's network.
-    pub fn machine_of(node: u8) -> u8 {
-        MACHINE_OFFSET + node
-    }
-
-    /// Whether `machine` is a broker of the other cluster.
+    /// Whether `machine` is a broker of another cluster.
     pub fn is_machine(machine: u8) -> bool {
-        (Self::machine_of(1)..=Self::machine_of(9)).contains(&machine)
+        (MACHINE_OFFSET + 1..MACHINE_OFFSET + 20).contains(&machine)
     }
 
     pub fn net(&self) -> &SimNet {
-        &self.0
+        &self.net
     }
 }
 
@@ -48,6 +49,6 @@ impl Dialer for Uplink {
         let resolved = (1..=9).fold(address.to_owned(), |address, node| {
             address.replace(&sasl_host(node), &format!("10.0.0.{node}"))
         });
-        Box::pin(async move { self.0.connect(&resolved, limit).await })
+        Box::pin(async move { self.net.connect(&resolved, limit).await })
     }
 }

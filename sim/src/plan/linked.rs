@@ -1,4 +1,4 @@
-//! Plans with two clusters.
+//! Plans with two or three clusters.
 
 use std::time::Duration;
 
@@ -15,35 +15,60 @@ pub(crate) const LOSSY_PARTITION: TopicPartition = TopicPartition {
 };
 
 impl Plan {
-    /// Generates two clusters with their faults. `add_links` draws the links, and may change both.
-    pub(crate) fn draw_two_clusters(seed: u64, add_links: impl FnOnce(&mut Self)) -> Self {
-        let mut plan = Self::draw_one_of_two(seed);
+    /// Generates `1 + other_count` clusters with their faults. `add_links` draws the links, and may change
+    /// all clusters.
+    pub(crate) fn draw_linked(
+        seed: u64,
+        other_count: u64,
+        add_links: impl FnOnce(&mut Self),
+    ) -> Self {
+        let mut plan = Self::draw_one_of_several(seed);
         plan.add_knobs();
-        let mut other = Self::draw_one_of_two(seed_of_other(seed));
-        plan.safety = plan.safety.max(other.safety);
-        other.safety = plan.safety;
-        plan.other = Some(Box::new(other));
+        let mut others = Vec::from_iter(
+            (1..=other_count).map(|nth| Self::draw_one_of_several(seed_of_other(seed, nth))),
+        );
+        plan.safety = others
+            .iter()
+            .fold(plan.safety, |longest, it| longest.max(it.safety));
+        others
+            .iter_mut()
+            .for_each(|other| other.safety = plan.safety);
+        plan.others = others;
         add_links(&mut plan);
-        let mut other = plan.other.take().expect("it was set above");
-        (other.seed, other.safety) = (0, plan.safety);
-        for one in [&mut plan, &mut *other] {
+        let mut others = std::mem::take(&mut plan.others);
+        for other in &mut others {
+            (other.seed, other.safety) = (0, plan.safety);
+        }
+        for one in others.iter_mut().chain([&mut plan]) {
             one.raise_replication();
             one.steps.sort_by_key(|step| step.at);
         }
-        plan.other = Some(other);
+        plan.others = others;
         plan
     }
 
-    /// The complete plan of the second cluster, if there is one. It has the workloads only for what
-    /// they need from its brokers. Knobs and planted bugs apply to the whole run.
-    pub(crate) fn other_cluster(&self) -> Option<Self> {
-        Some(Self {
-            seed: seed_of_other(self.seed),
+    /// The complete plans of the further clusters. They have the workloads only for what these need from
+    /// their brokers. Knobs and planted bugs apply to the whole run.
+    pub(crate) fn other_clusters(&self) -> impl Iterator<Item = Self> {
+        (1..).zip(&self.others).map(|(nth, other)| Self {
+            seed: seed_of_other(self.seed, nth),
             workloads: self.workloads.clone(),
             no_faults_after: self.no_faults_after,
             mutant: self.mutant,
-            ..Self::clone(self.other.as_ref()?)
+            ..other.clone()
         })
+    }
+
+    /// Removes the faults after which a committed record may be gone.
+    pub(crate) fn keep_all_records(&mut self) {
+        let is_replicated = self.brokers > 1;
+        self.steps.retain(|step| match &step.action {
+            Action::Machine {
+                fault: Fault::SmallVolume { .. },
+                ..
+            } => false,
+            action => is_replicated || !action.affects_durable_data(),
+        });
     }
 
     /// Adds [`LOSSY_PARTITION`], and faults that make it lose committed records.
@@ -69,7 +94,7 @@ impl Plan {
         self.add_step(self.draw_time(Duration::ZERO, rng), action);
     }
 
-    fn draw_one_of_two(seed: u64) -> Self {
+    fn draw_one_of_several(seed: u64) -> Self {
         let mut plan = Self::draw_machines(seed);
         if chance(&mut stream(seed, "plan.linked"), 500) {
             plan.add_brokers(&[3]);
@@ -88,6 +113,7 @@ impl Plan {
     }
 }
 
-fn seed_of_other(seed: u64) -> u64 {
-    seed ^ (1 << 62)
+/// `nth` counts from 1.
+fn seed_of_other(seed: u64, nth: u64) -> u64 {
+    seed ^ (1 << (63 - nth))
 }

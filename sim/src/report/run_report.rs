@@ -196,7 +196,7 @@ impl<'a> RunReport<'a> {
         for topic in self.plan.describe_topics() {
             write!(f, "\n  {topic}")?;
         }
-        if let Some(other) = &plan.other {
+        for other in &plan.others {
             write!(f, "\nOther cluster: {}", counted(other.brokers, "broker"))?;
         }
         let faults = self.faults();

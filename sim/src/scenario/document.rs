@@ -76,9 +76,9 @@ impl Document {
         entry.expect("the key is in the document").1 = value;
     }
 
-    /// The positions of the `[[client]]` tables, of the steps of a link, and of the other cluster's faults.
+    /// The positions of the `[[client]]` tables, of the steps of a link, and of the other clusters' faults.
     pub fn clients(&self) -> Vec<usize> {
-        let headers = ["[[client]]", "[[link_at]]", "[[other.at]]"];
+        let headers = ["[[client]]", "[[link_at]]", "[[other.at]]", "[[third.at]]"];
         let is_client = |nth: &usize| headers.contains(&self.tables[*nth].header);
         (0..self.tables.len()).filter(is_client).collect()
     }
@@ -120,12 +120,13 @@ impl fmt::Display for Document {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS};
+    use crate::plan::{CLUSTER_SEEDS, LINK_SEEDS, SITE_SEEDS};
 
     fn seeds(count: u64) -> impl Iterator<Item = u64> {
         (1..=count)
             .chain(CLUSTER_SEEDS..CLUSTER_SEEDS + count)
             .chain(LINK_SEEDS..LINK_SEEDS + count / 3)
+            .chain(SITE_SEEDS..SITE_SEEDS + count / 3)
     }
 
     fn assert_describes(document: &Document, plan: &Plan) {

@@ -31,30 +31,41 @@ impl Document {
         tables.extend(further_topics(plan));
         tables.extend(plan.workloads.iter().flat_map(|(_, it)| it.write()));
         tables.extend(plan.steps.iter().map(at::write_step));
-        tables.extend(plan.other.iter().flat_map(|other| other_cluster(other)));
+        tables.extend(
+            plan.others
+                .iter()
+                .zip(OTHER_HEADERS)
+                .flat_map(other_cluster),
+        );
         let limit = plan.unavailability_max;
         tables.push(Table::new("[expect]").optional("max_unavailable", limit, Table::time));
         Self { tables }
     }
 }
 
-fn other_cluster(plan: &Plan) -> Vec<Table> {
+const OTHER_HEADERS: [[&str; 4]; 2] = [
+    [
+        "[other.cluster]",
+        "[other.settings]",
+        "[[other.topic]]",
+        "[[other.at]]",
+    ],
+    [
+        "[third.cluster]",
+        "[third.settings]",
+        "[[third.topic]]",
+        "[[third.at]]",
+    ],
+];
+
+fn other_cluster((plan, headers): (&Plan, [&'static str; 4])) -> Vec<Table> {
     let under = |header| move |table| Table { header, ..table };
     let mut tables = vec![
-        under("[other.cluster]")(cluster(plan)),
-        under("[other.settings]")(settings(plan)),
+        under(headers[0])(cluster(plan)),
+        under(headers[1])(settings(plan)),
     ];
-    tables.extend(
-        further_topics(plan)
-            .into_iter()
-            .map(under("[[other.topic]]")),
-    );
-    tables.extend(
-        plan.steps
-            .iter()
-            .map(at::write_step)
-            .map(under("[[other.at]]")),
-    );
+    tables.extend(further_topics(plan).into_iter().map(under(headers[2])));
+    tables.extend(plan.steps.iter().map(at::write_step).map(under(headers[3])));
     tables
 }
 

@@ -36,7 +36,7 @@ pub(super) fn is_valid(plan: &Plan) -> bool {
         |topic: &TopicPlan| topic.min_in_sync <= topic.replicas && topic.replicas <= plan.brokers;
     plan.all_topics().all(|(_, topic)| fits(topic))
         && plan.timeouts.heartbeat * 3 <= plan.timeouts.session
-        && plan.other.as_deref().is_none_or(is_valid)
+        && plan.others.iter().all(is_valid)
 }
 
 /// Ends the safety phase shortly after the violation was `detected`, and drops the later faults.

@@ -1,4 +1,4 @@
-//! Links between two clusters, both with faults (ADR 57).
+//! Links between two clusters, or from two [`sites`] to a centre, all with faults (ADR 57).
 //!
 //! The clients only write. What each cluster has committed is read from its disks into a
 //! [`ledger`], so the checks need not know the outcome of any request.
@@ -14,6 +14,7 @@ mod pair;
 mod plan;
 mod promotion;
 mod share;
+mod sites;
 mod steps;
 mod topics;
 mod writers;
@@ -26,6 +27,7 @@ use crate::history::Failure;
 use crate::run::{CheckInput, Checked, Judged, Run, Workload};
 
 pub(super) use plan::LinksPlan;
+pub(super) use sites::SitesPlan;
 
 impl Workload for LinksPlan {
     fn coverage() -> &'static [&'static str] {

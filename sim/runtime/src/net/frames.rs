@@ -12,6 +12,9 @@ use bytes::{Bytes, BytesMut};
 /// The size of a frame's length prefix, which does not count itself.
 const LEN_BYTES: usize = 4;
 
+/// A first byte from this value on starts no frame: the connection has switched to MQTT.
+const OTHER_PROTOCOL_MIN: u8 = 0x10;
+
 /// A message in flight.
 #[derive(Clone, Copy, Debug)]
 pub struct InFlightMessage<'a> {
@@ -100,6 +103,11 @@ impl Tap {
             whole.push((self.pending.split_to(len).freeze(), Delivery::Normal));
         }
         while let Some(len) = self.pending.first_chunk::<LEN_BYTES>() {
+            if len[0] >= OTHER_PROTOCOL_MIN {
+                self.greeting = usize::MAX;
+                whole.push((self.pending.split().freeze(), Delivery::Normal));
+                break;
+            }
             let len = LEN_BYTES + u32::from_be_bytes(*len) as usize;
             if self.pending.len() < len {
                 break;

@@ -185,7 +185,7 @@ fn describe(partition: &PartitionLinkStatus) -> String {
 }
 
 /// Waits until some broker's health reports that a link has stopped, or until none reports a problem of one.
-async fn await_health(run: &Run, has_stopped: bool) -> Result<(), Failure> {
+pub(super) async fn await_health(run: &Run, has_stopped: bool) -> Result<(), Failure> {
     let wrong = || {
         let reports = run.cluster.nodes().iter().filter_map(|node| node.health());
         let mut reasons = reports.flat_map(|report| report.reasons);

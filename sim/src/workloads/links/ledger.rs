@@ -19,7 +19,7 @@ use crate::history::{Failure, ReadRecord};
 use crate::plan::{Action, Fault};
 use crate::run::{Phase, Run};
 
-const INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const INTERVAL: Duration = Duration::from_millis(20);
 
 /// A leader change this soon after a fault may be a failover.
 const FAULT_TIME: Duration = Duration::from_secs(3);
@@ -111,8 +111,12 @@ pub(super) fn update(pair: &Pair) {
         .linking()
         .chain(pair.plan.is_pull().then_some(&pair.other))
     {
-        run.state::<RefCell<Ledger>>().borrow_mut().update(run);
+        update_one(run);
     }
+}
+
+pub(super) fn update_one(run: &Run) {
+    run.state::<RefCell<Ledger>>().borrow_mut().update(run);
 }
 
 fn check_memory(run: &Run) -> Result<(), Failure> {

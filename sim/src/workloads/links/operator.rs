@@ -231,7 +231,10 @@ pub(super) async fn skip(
 }
 
 /// Sends `request` to one of the brokers, which changes with time.
-async fn call<R: Request + Debug>(run: &Run, request: &R) -> Result<R::Response, ClientError> {
+pub(super) async fn call<R: Request + Debug>(
+    run: &Run,
+    request: &R,
+) -> Result<R::Response, ClientError> {
     let node = 1 + (exec::now().as_micros() % u128::from(run.plan.brokers)) as u8;
     let response = private_api::call(run, node, request)
         .await

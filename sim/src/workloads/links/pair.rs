@@ -56,10 +56,7 @@ impl Pair {
     pub fn new(run: &Rc<Run>, plan: &LinksPlan) -> Self {
         Self {
             here: Rc::clone(run),
-            other: run
-                .other
-                .clone()
-                .expect("a plan with links has two clusters"),
+            other: Rc::clone(&run.others[0]),
             plan: Rc::new(plan.clone()),
         }
     }

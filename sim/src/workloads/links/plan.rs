@@ -456,7 +456,7 @@ impl WorkloadPlan for LinksPlan {
                 format!("{USER}={}", USER.credential(0).to_text()),
             ));
         }
-        let is_other = plan.other.is_none();
+        let is_other = plan.others.is_empty();
         if is_other && self.has_step(LinkStep::Oversized) {
             settings.push(("message.max.bytes", BATCH_BYTES_MAX.to_string()));
         }
@@ -467,17 +467,15 @@ impl WorkloadPlan for LinksPlan {
     }
 
     fn on_removed(&self, plan: &mut Plan) {
-        plan.other = None;
+        plan.others.clear();
     }
 }
 
 fn other_of(plan: &mut Plan) -> &mut Plan {
-    plan.other
-        .as_mut()
-        .expect("a plan with links has two clusters")
+    &mut plan.others[0]
 }
 
-fn draw_direction(rng: &mut SimRng) -> Direction {
+pub(super) fn draw_direction(rng: &mut SimRng) -> Direction {
     one_of(
         rng,
         &[

@@ -27,7 +27,7 @@ use super::topics::{
 use super::writers::Writer;
 use crate::client::direct::DirectClient;
 use crate::client::{admin, wire};
-use crate::cluster::uplink::Uplink;
+use crate::cluster::Node;
 use crate::exec;
 use crate::history::Failure;
 use crate::plan::Direction;
@@ -45,7 +45,10 @@ pub(super) fn start(pair: &Pair) {
         .partition(|(_, step)| fault_kind(*step).is_some());
     for (at, step) in faults {
         if plan.no_faults_after.is_none_or(|last| began + at <= last) {
-            exec::spawn(inject(pair.clone(), at, step));
+            let links = pair
+                .linking()
+                .map(|run| [run, pair.opposite(run)].map(Rc::clone));
+            exec::spawn(inject(Rc::clone(&pair.here), links.collect(), at, step));
         }
     }
     let own = pair.clone();
@@ -64,7 +67,7 @@ pub(super) fn start(pair: &Pair) {
 }
 
 /// The name of a fault in reports; `None` for a change.
-fn fault_kind(step: LinkStep) -> Option<&'static str> {
+pub(super) fn fault_kind(step: LinkStep) -> Option<&'static str> {
     match step {
         LinkStep::Cut { .. } => Some("cut-between-clusters"),
         LinkStep::Reset => Some("reset-between-clusters"),
@@ -74,8 +77,8 @@ fn fault_kind(step: LinkStep) -> Option<&'static str> {
     }
 }
 
-async fn inject(pair: Pair, at: Duration, step: LinkStep) {
-    let run = &pair.here;
+/// Injects `step` after `at` between the two clusters of each of `links`. The first has the link.
+pub(super) async fn inject(run: Rc<Run>, links: Vec<[Rc<Run>; 2]>, at: Duration, step: LinkStep) {
     exec::sleep(at).await;
     let (what, lasts) = match step {
         LinkStep::Cut {
@@ -111,26 +114,27 @@ async fn inject(pair: Pair, at: Duration, step: LinkStep) {
     run.faults
         .count_effective(fault_kind(step).expect("the step is a fault"));
     let set_all = |is_on| {
-        for linking in pair.linking() {
-            let remote = &pair.opposite(linking).cluster;
-            for (local, broker) in (1..=linking.plan.brokers).flat_map(|local| {
-                remote
-                    .nodes()
-                    .iter()
-                    .map(move |node| (local, node.number()))
-            }) {
-                set(
-                    remote.net(),
-                    (Uplink::machine_of(local), broker),
-                    step,
-                    is_on,
-                );
-            }
-        }
+        links
+            .iter()
+            .for_each(|[from, to]| set_between(from, to, step, is_on))
     };
     set_all(true);
     exec::sleep(lasts.min(run.plan.safety - at)).await;
     set_all(false);
+}
+
+/// Begins or ends the fault `step` on all connections that the cluster `from` opens to the cluster `to`.
+pub(super) fn set_between(from: &Run, to: &Run, step: LinkStep, is_on: bool) {
+    for uplink in from.cluster.nodes().iter().filter_map(Node::uplink) {
+        for broker in to.cluster.nodes() {
+            set(
+                to.cluster.net(),
+                (uplink.machine, broker.number()),
+                step,
+                is_on,
+            );
+        }
+    }
 }
 
 /// Begins or ends the fault `step` between the machine of a link and one `broker` of the other cluster.
@@ -238,7 +242,7 @@ async fn move_leaders(run: &Rc<Run>) -> Result<(), Failure> {
     .await
 }
 
-async fn add_partition(run: &Rc<Run>, name: &str) -> Result<(), Failure> {
+pub(super) async fn add_partition(run: &Rc<Run>, name: &str) -> Result<(), Failure> {
     let (mut client, count) = (DirectClient::new(run, NAME), partition_count(run, name) + 1);
     let topic = CreatePartitionsTopic::default()
         .with_name(wire::topic(name))
