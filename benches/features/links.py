@@ -1,14 +1,19 @@
 """Tasks that copy records to another cluster."""
 
 import time
+from collections.abc import Callable
 
 import confluent_kafka as ck
 import confluent_kafka.admin as cka
 from harness import mirror_maker
 from harness.checks import eventually
-from sides import LIMIT_S, Fixture, Peer, Side, Task, cpu_seconds
+from harness.mqtt.wire import Message
+from mqtt import connect, publish, receive
+from sides import LIMIT_S, Fixture, Peer, Side, Task, cost_of, cpu_seconds
 
 RECORD_COUNT = 200_000
+# What each site sends, and gets, in one exchange.
+UP_COUNT, DOWN_COUNT = 200, 20
 
 
 def push_keyed(side: Side, partitions: int) -> float:
@@ -51,4 +56,42 @@ def push_keyed(side: Side, partitions: int) -> float:
     return cost
 
 
-TASKS = [Task("push_keyed", push_keyed, (20, 200), "partitions", "CPU s", "MirrorMaker 2", Peer.KAFKA)]
+def add_sites(centre: Side, count: int) -> None:
+    """Each site is a broker process on this machine."""
+    while len(centre.sites) < count:
+        name = f"site{len(centre.sites)}"
+        site = Side(centre.launcher, f"{centre.directory.name}-{name}", centre.binary, None, Fixture())
+        site.command("link", "add", "hq", "--to", centre.bootstrap, "--topics", "mqtt.messages", "--down", f"cmd/{name}/#")
+        centre.sites.append(site)
+
+
+def exchange(centre: Side, count: int) -> None:
+    devices, application = [connect(site) for site in centre.sites], connect(centre)
+    application.subscribe("plant/#", qos=1)
+    for device in devices:
+        device.subscribe("cmd/#", qos=1)
+    publish(connect(centre), [Message(f"cmd/site{number}/valve", b"open", 1) for number in range(count)] * DOWN_COUNT)
+    for number, device in enumerate(devices):
+        publish(device, [Message(f"plant/site{number}/sensor{sensor}", b"21.5", 1) for sensor in range(UP_COUNT)])
+    receive(application, count * UP_COUNT)
+    for device in devices:
+        receive(device, DOWN_COUNT)
+    for client in (*devices, application):
+        client.disconnect()
+
+
+def centre_cpu(centre: Side, call: Callable[[], object]) -> float:
+    before = cpu_seconds(centre.process)
+    call()
+    return cpu_seconds(centre.process) - before
+
+
+SITES = Fixture(add_sites)
+TASKS = [
+    Task("sites_exchange", lambda side, count: centre_cpu(side, lambda: exchange(side, count)), (20, 200), "sites",
+         "CPU s of the centre", fixture=SITES),
+    Task("sites_idle", lambda side, count: centre_cpu(side, lambda: time.sleep(20)), (20, 200), "sites",
+         "CPU s of the centre in 20 s", fixture=SITES),
+    Task("sites_list", lambda side, count: cost_of(lambda: side.command("link", "sites")).seconds, (20, 200), "sites", "s", fixture=SITES),
+    Task("push_keyed", push_keyed, (20, 200), "partitions", "CPU s", "MirrorMaker 2", Peer.KAFKA),
+]

@@ -57,6 +57,8 @@ class Side:
         self.name_count = 0
         # The size for which the fixture has added state.
         self.filled = 0
+        # The brokers that push to this one.
+        self.sites: list[Side] = []
         self.start()
 
     def start(self) -> None:
