@@ -200,7 +200,7 @@ fn append_with_space(
             return Err(AppendRejection::Unmappable(index, why));
         }
     }
-    let was_misplaced = Cell::new(false);
+    let (was_misplaced, leader_epoch) = (Cell::new(false), placed_in.map(|_| partition.epoch()));
     let is_current = |log: &Log| {
         // The link must learn that an earlier attempt has succeeded, or it would send the records elsewhere.
         let is_new = |facts| !log.producers().is_duplicate(facts);
@@ -231,7 +231,11 @@ fn append_with_space(
             broker.runtime().mark("produce.lease-expired");
             Err(AppendRejection::LeaseExpired)
         }
-        Err(ProduceError::NotLeader) if was_misplaced.get() => Err(AppendRejection::Misplaced),
+        Err(ProduceError::NotLeader)
+            if was_misplaced.get() && routing_epoch::is_log_final(partition, leader_epoch) =>
+        {
+            Err(AppendRejection::Misplaced)
+        }
         Err(ProduceError::Mirrored) => {
             broker.runtime().mark("link.write-rejected");
             // Without a link in the metadata, the replica is about to become writable.
