@@ -7,6 +7,7 @@ import resource
 import subprocess
 import time
 from collections.abc import Callable, Iterable
+from concurrent import futures
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -91,8 +92,15 @@ class Side:
     def await_partitions(self, names: list[str], partitions: int = 1) -> None:
         wanted = {ck.TopicPartition(name, index): cka.OffsetSpec.latest() for name in names for index in range(partitions)}
         deadline = time.monotonic() + LIMIT_S
-        while any(found.exception() for found in self.admin.list_offsets(wanted, request_timeout=5).values()):
+        while True:
+            asked = time.monotonic()
+            done, waiting = futures.wait(self.admin.list_offsets(wanted, request_timeout=5).values(), timeout=6)
+            if not waiting and not any(found.exception() for found in done):
+                return
             assert time.monotonic() < deadline, f"{names[0]} has no leader"
+            if waiting or asked > deadline - LIMIT_S + 10:
+                # The client may keep an early response in which the topics were unknown.
+                self.admin = cka.AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
             time.sleep(0.1)
 
     def await_packed(self, topic: str) -> None:

@@ -87,7 +87,7 @@ def test_an_update_that_allows_a_downgrade_does_not_raise_the_level(launcher):
 
 @pytest.mark.parametrize("api", ["ShareFetch", "ShareAcknowledge"])
 def test_a_record_that_is_acknowledged_as_a_gap_is_not_delivered_again(launcher, api):
-    ctx = start(launcher)
+    ctx = start(launcher, {"group.share.release.backoff.ms": 0})
     share_member.fill(ctx, "jobs", 2)
     member = share_member.join(ctx, "jobs")
     member.take("jobs")

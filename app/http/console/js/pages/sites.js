@@ -5,6 +5,23 @@ import { count, duration, plural } from "../format.js";
 import { sorted, table } from "../ui/table.js";
 import { card, figure, matchesSearch, pending, status } from "../ui/widgets.js";
 
+/**
+ * @typedef {object} Site An entry of `GET admin/sites`.
+ * @property {string} site
+ * @property {string} cluster_id
+ * @property {string} link
+ * @property {string} address
+ * @property {string} version
+ * @property {"silent" | "blocked" | "running"} state
+ * @property {number} contact_age_ms
+ * @property {number | null} lag_records
+ * @property {number | null} lag_ms
+ * @property {boolean} takes_commands
+ * @property {number | null} commands
+ * @property {boolean} is_commands_exact
+ */
+
+/** @type {Record<Site["state"], [string, string]>} */
 const STATES = {
   silent: ["Silent", "bad"],
   blocked: ["Blocked", "warn"],
@@ -12,15 +29,19 @@ const STATES = {
 };
 const ROWS_MAX = 500;
 
+/** @param {Site} site */
 const key = ({ site, cluster_id, link }) => `${site} ${cluster_id} ${link}`;
+/** @param {number | null} ms */
 const seconds = (ms) => duration(ms == null ? null : Math.floor(ms / 1000));
 
+/** @param {Site} site */
 function commands({ takes_commands, commands: waiting, is_commands_exact }) {
   if (!takes_commands) return "none taken";
   if (is_commands_exact) return figure(count(waiting));
   return figure(waiting ? `≥ ${count(waiting)}` : count(null));
 }
 
+/** @type {{ title: string, hint?: string, isNumber?: boolean, isWide?: boolean, cell: (site: Site) => unknown }[]} */
 const COLUMNS = [
   {
     title: "Site",
@@ -54,13 +75,18 @@ const COLUMNS = [
   },
 ];
 
-/** The card for the query `source`; nothing if the cluster has no sites. Those with problems come first. */
+/**
+ * The card for the query `source`; nothing if the cluster has no sites. Those with problems come first.
+ * @param {{ data?: { sites: Site[] }, error: unknown }} source
+ */
 export function sitesCard(source) {
   const all = source.data?.sites;
   if (!all) return card("Sites", null, pending(source));
   if (all.length === 0) return null;
   const found = all.filter((site) => matchesSearch(key(site)));
-  const rows = sorted(found, ({ state }) => Object.keys(STATES).indexOf(state)).slice(0, ROWS_MAX);
+  /** @param {Site} site */
+  const rank = ({ state }) => Object.keys(STATES).indexOf(state);
+  const rows = sorted(found, rank).slice(0, ROWS_MAX);
   const summary = rows.length < all.length ? `${count(rows.length)} of ` : "";
   return card(
     "Sites",
