@@ -11,6 +11,7 @@ use highwater_broker::access::Router;
 use highwater_broker::{Broker, commit_rejection};
 use highwater_metadata::links::LinkError;
 use highwater_metadata::sites::SiteChanges;
+use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_admin::DeleteSession;
 use highwater_protocol_admin::sites::{
     CommandBacklog, CountCommands, DescribeSites, ForgetSite, RecordSite, SiteStatus,
@@ -167,10 +168,19 @@ impl Sites {
 
     /// The session goes first, so that none is left that no site accounts for.
     async fn forget(&self, key: SiteKey) -> Response<ForgetSite> {
+        // A link may be removed between its subscription and its first report.
+        if self
+            .broker
+            .metadata()
+            .state()
+            .topic(SESSIONS_TOPIC)
+            .is_some()
+        {
+            self.drop_commands(&key).await?;
+        }
         if self.broker.metadata().state().sites().get(&key).is_none() {
             return Ok(());
         }
-        self.drop_commands(&key).await?;
         self.change(vec![(key, None)], false).await
     }
 

@@ -71,7 +71,7 @@ pub(super) struct Pusher {
 enum Event {
     Read(Box<Read>, Result<Option<ReadResult>, TooLarge>),
     Stored(Progress),
-    Session(session::Event),
+    Session(Box<session::Event>),
 }
 
 impl Pusher {
@@ -125,7 +125,7 @@ impl Pusher {
                     events.push(event);
                 }
                 while let Some(event) = self.session.as_mut().and_then(|open| open.poll_event(cx)) {
-                    events.push(Event::Session(event));
+                    events.push(Event::Session(Box::new(event)));
                 }
                 let is_woken = !events.is_empty()
                     || changed.poll_unpin(cx).is_ready()
@@ -261,7 +261,7 @@ impl Pusher {
             }
             Event::Session(event) => {
                 let session = self.session.as_mut().expect("it has sent the event");
-                session.handle(event, &mut self.sender, now);
+                session.handle(*event, &mut self.sender, now);
             }
         }
     }

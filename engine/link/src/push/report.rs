@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_kafka_client::Connection;
+use highwater_kafka_client::ClientError;
 use highwater_protocol_admin::sites::ReportSite;
 use highwater_runtime::task::{select_biased, timeout};
 use highwater_runtime::{Backoff, interval};
@@ -11,7 +11,7 @@ use highwater_types::{Link, Site, SiteReport};
 
 use crate::Links;
 use crate::context::LinkContext;
-use crate::remote::{Remote, RemoteError, call_admin};
+use crate::remote::{Remote, RemoteError, call_admin, new_client};
 
 const INTERVAL: Duration = Duration::from_millis(Site::REPORT_INTERVAL_MS);
 /// How often another product is checked for having been replaced by a Highwater.
@@ -21,46 +21,63 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs until the link stops. It reports only while this broker is the controller.
 pub(crate) async fn run(links: &Links, context: &Arc<LinkContext>) {
-    let mut last: Option<Connection> = None;
+    let mut last = None;
     select_biased(
         context.stopping(),
         Box::pin(report_regularly(links, context, &mut last)),
     )
     .await;
-    if let Some(connection) = last.filter(|_| context.link().is_none()) {
-        let (link, report) = (context.id, None);
-        let request = ReportSite { link, report };
+    let is_removed = context.link().is_none() && context.broker.metadata().is_controller();
+    if let Some(link) = last.filter(|_| is_removed) {
         timeout(
             context.runtime(),
             REMOVAL_TIMEOUT,
-            call_admin(&connection, &request),
+            Box::pin(report_removal(context, &link)),
         )
         .await;
     }
 }
 
-/// Never completes. `last` is the connection of the last report.
-async fn report_regularly(
-    links: &Links,
-    context: &Arc<LinkContext>,
-    last: &mut Option<Connection>,
-) {
+/// On a new connection, because that of the last report may have ended since.
+async fn report_removal(context: &LinkContext, link: &Link) -> Result<(), ClientError> {
+    let client = new_client(
+        &context.broker,
+        Arc::clone(&context.dialer),
+        &context.memory,
+        &link.definition,
+    );
+    client.metadata(Some(&[]), false).await?;
+    let (link, report) = (link.id, None);
+    call_admin(
+        &client.any_connection().await?,
+        &ReportSite { link, report },
+    )
+    .await
+    .map(drop)
+}
+
+/// Never completes. `last` is the link, unless its removal needs no report: the other cluster is no Highwater,
+/// or the link is paused, and so may be the copy of one that still runs.
+async fn report_regularly(links: &Links, context: &Arc<LinkContext>, last: &mut Option<Arc<Link>>) {
     let (runtime, metadata) = (context.runtime(), context.broker.metadata());
     let (mut remote, mut backoff) = (Remote::new(context), Backoff::OUTAGE);
     loop {
+        if let Some(link) = context.link() {
+            *last = (!context.is_paused()).then_some(link);
+        }
         // The link's tasks need a moment to report their partitions.
         runtime.sleep(interval::SLOW_TICK).await;
         let link = context.link();
         let Some(link) = link.filter(|_| metadata.is_controller()) else {
-            (remote, *last) = (Remote::new(context), None);
+            remote = Remote::new(context);
             continue;
         };
         let pause = match report(links, &remote, &link).await {
-            Ok(Some(connection)) => {
-                (backoff, *last) = (Backoff::OUTAGE, Some(connection));
+            Ok(true) => {
+                backoff = Backoff::OUTAGE;
                 INTERVAL - interval::SLOW_TICK
             }
-            Ok(None) => {
+            Ok(false) => {
                 (remote, *last) = (Remote::new(context), None);
                 OTHER_PRODUCT_INTERVAL
             }
@@ -70,18 +87,14 @@ async fn report_regularly(
         let has_changed = || {
             context
                 .link()
-                .is_none_or(|it| it.definition != link.definition)
+                .is_none_or(|new| new.definition != link.definition)
         };
         timeout(runtime, pause, metadata.wait_until(has_changed)).await;
     }
 }
 
-/// Returns the connection, unless the other cluster is no Highwater.
-async fn report(
-    links: &Links,
-    remote: &Remote,
-    link: &Arc<Link>,
-) -> Result<Option<Connection>, RemoteError> {
+/// Returns whether the other cluster is a Highwater.
+async fn report(links: &Links, remote: &Remote, link: &Arc<Link>) -> Result<bool, RemoteError> {
     let connection = remote
         .refresh(Some(&[]), false)
         .await?
@@ -89,7 +102,7 @@ async fn report(
         .any_connection()
         .await?;
     if !connection.is_highwater() {
-        return Ok(None);
+        return Ok(false);
     }
     let statuses = links.describe(std::slice::from_ref(link)).await;
     let summary = statuses[0].summary();
@@ -114,5 +127,5 @@ async fn report(
     };
     // An older release does not know the request, and a user without rights has other problems.
     _ = call_admin(&connection, &request).await?;
-    Ok(Some(connection))
+    Ok(true)
 }

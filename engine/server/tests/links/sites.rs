@@ -72,9 +72,10 @@ impl Fleet {
 
     fn set_connected(&self, is_connected: bool) {
         for (from, to) in [(SITE, HUB), (HUB, SITE)] {
-            match is_connected {
-                true => self.runtime.sim_net().unblock(from, to),
-                false => self.runtime.sim_net().block(from, to),
+            if is_connected {
+                self.runtime.sim_net().unblock(from, to);
+            } else {
+                self.runtime.sim_net().block(from, to);
             }
         }
     }

@@ -96,22 +96,22 @@ pub(super) fn forget(args: &ForgetArgs) -> Result<(), Failure> {
             site.site, site.cluster_id, site.link
         )
     };
-    let losses = sites
-        .iter()
-        .map(SiteView::of)
-        .map(|site| match site.takes_commands {
-            true => format!(
+    let losses = sites.iter().map(SiteView::of).map(|site| {
+        if site.takes_commands {
+            format!(
                 "The {} is {}. Its waiting commands are dropped: {}.",
                 name(&site),
                 site.state,
                 site.commands_text()
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "The {} is {}, and raises no alert from now on.",
                 name(&site),
                 site.state
-            ),
-        });
+            )
+        }
+    });
     if args.loss.review(&Vec::from_iter(losses))? {
         for site in &sites {
             client.forget_site(&site.key)?;

@@ -68,9 +68,10 @@ pub(super) fn run(args: &SkipArgs) -> Result<(), Failure> {
     }
     let bridge = format!("{LINK_BRIDGE_PREFIX}{name}");
     let takes_commands = !status.definition.down().is_empty() && args.partition.is_none();
-    let command = match takes_commands {
-        true => bridges::all_blocked(&mut client)?.remove(&bridge),
-        false => None,
+    let command = if takes_commands {
+        bridges::all_blocked(&mut client)?.remove(&bridge)
+    } else {
+        None
     };
     losses.extend(command.iter().map(|it| {
         format!(

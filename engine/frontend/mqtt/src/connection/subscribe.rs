@@ -104,12 +104,13 @@ pub(super) async fn subscribe(connection: &Connection, packet: &[u8]) -> Result<
 
 /// A site subscribes to all its filters at once, and does not know which ones it had before.
 async fn unsubscribe_others(connection: &Connection, kept: Vec<&str>) -> Result<(), Rejection> {
-    let subscriptions = connection.subscriber.subscriptions();
-    let others = subscriptions
-        .iter()
-        .filter(|(filter, _)| !kept.contains(filter));
-    let others = Vec::from_iter(others.map(|(filter, _)| filter.to_owned()));
-    drop(subscriptions);
+    let others = {
+        let subscriptions = connection.subscriber.subscriptions();
+        let others = subscriptions
+            .iter()
+            .filter(|(filter, _)| !kept.contains(filter));
+        Vec::from_iter(others.map(|(filter, _)| filter.to_owned()))
+    };
     for filter in others {
         connection.unsubscribe(&filter).await?;
     }

@@ -165,9 +165,12 @@ async fn check_silence(centre: &Rc<Run>, site: &Site) -> Result<(), Failure> {
     retry(centre, CATCH_UP_LIMIT, async || {
         crate::exec::sleep(Duration::from_secs(5)).await;
         let shown = describe(centre).await?;
-        let is_right = |it: &SiteStatus| match it.site.report.cluster_id == cluster_id {
-            true => it.state() == "silent" && it.commands.is_some_and(|backlog| backlog.count == 3),
-            false => it.state() == "running",
+        let is_right = |it: &SiteStatus| {
+            if it.site.report.cluster_id == cluster_id {
+                it.state() == "silent" && it.commands.is_some_and(|backlog| backlog.count == 3)
+            } else {
+                it.state() == "running"
+            }
         };
         let reports = centre
             .cluster
@@ -177,12 +180,13 @@ async fn check_silence(centre: &Rc<Run>, site: &Site) -> Result<(), Failure> {
         let has_alert = reports
             .flat_map(|it| it.reasons)
             .any(|it| &*it.code == "site_silent");
-        match has_alert && shown.iter().all(is_right) {
-            true => Ok(()),
-            false => Err(Failure::liveness(
+        if has_alert && shown.iter().all(is_right) {
+            Ok(())
+        } else {
+            Err(Failure::liveness(
                 VIEW,
                 format!("health warns: {has_alert}; it shows {shown:?}"),
-            )),
+            ))
         }
     })
     .await?;
