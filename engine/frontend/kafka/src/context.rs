@@ -58,6 +58,7 @@ impl Context<'_> {
     }
 
     /// Whether the client says that it is a link.
+    #[inline]
     pub(crate) fn is_link(&self) -> bool {
         LinkDefinition::is_client_id(self.client_id())
     }

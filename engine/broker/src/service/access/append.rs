@@ -1,6 +1,5 @@
 //! Appends a client's batch on the partition's leader, with the checks that all protocols share.
 
-use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,6 +16,7 @@ use highwater_types::{
     LimitExceeded, Principal, ProducerId, RoutingEpoch, TopicIdPartition, plant,
 };
 
+use super::placed_batch::PlacedBatch;
 use super::{MirroredTopic, Origin, routing_epoch};
 use crate::Broker;
 
@@ -185,14 +185,15 @@ fn append_with_space(
         Source::Broker | Source::Wills => (None, None, None),
     };
     plant!("link-placement-unfenced" => let placed_in = None);
-    let is_misplaced = || placed_in.is_some_and(|epoch| !routing_epoch::is_stable(broker, epoch));
-    let placed_facts = placed_in.map(|_| batch.facts().clone());
+    let placed = placed_in.map(|epoch| PlacedBatch::new(epoch, partition, batch));
     // An MQTT batch must not be appended once its topic name may map to another partition, or once
     // its connections may have been replaced (ADR 21).
     let mut batch_routing_epoch = routing_epoch::of_batch(batch.bytes());
     if batch_routing_epoch.is_none()
         && &*partition.name().topic == MESSAGES_TOPIC
-        && !is_misplaced()
+        && placed
+            .as_ref()
+            .is_none_or(|placed| placed.is_current(broker))
     {
         batch_routing_epoch = Some(routing_epoch::current(broker));
         let mut frontends = broker.ctx.frontends.iter();
@@ -200,12 +201,10 @@ fn append_with_space(
             return Err(AppendRejection::Unmappable(index, why));
         }
     }
-    let (was_misplaced, leader_epoch) = (Cell::new(false), placed_in.map(|_| partition.epoch()));
     let is_current = |log: &Log| {
-        // The link must learn that an earlier attempt has succeeded, or it would send the records elsewhere.
-        let is_new = |facts| !log.producers().is_duplicate(facts);
-        was_misplaced.set(is_misplaced() && placed_facts.as_ref().is_some_and(is_new));
-        !was_misplaced.get()
+        placed
+            .as_ref()
+            .is_none_or(|placed| placed.admit(broker, log))
             && batch_routing_epoch.is_none_or(|epoch| epoch == routing_epoch::current(broker))
             && origin.is_none_or(|origin| origin.is_current(&broker.metadata().state()))
     };
@@ -232,7 +231,9 @@ fn append_with_space(
             Err(AppendRejection::LeaseExpired)
         }
         Err(ProduceError::NotLeader)
-            if was_misplaced.get() && routing_epoch::is_log_final(partition, leader_epoch) =>
+            if placed
+                .as_ref()
+                .is_some_and(|placed| placed.is_misplaced(partition)) =>
         {
             Err(AppendRejection::Misplaced)
         }

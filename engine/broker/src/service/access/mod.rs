@@ -17,6 +17,7 @@ mod live_offsets;
 pub mod message_topics;
 mod mirrored;
 mod origin;
+mod placed_batch;
 mod read;
 mod read_by_key;
 mod router;

@@ -30,20 +30,6 @@ pub(super) fn current(broker: &Broker) -> RoutingEpoch {
     broker.metadata().state().routing().epoch()
 }
 
-/// Whether `epoch` is the current one, and no name is moving in it.
-pub(super) fn is_stable(broker: &Broker, epoch: RoutingEpoch) -> bool {
-    let state = broker.metadata().state();
-    state.routing().epoch() == epoch && state.routing().previous().is_none()
-}
-
-/// Whether `replica` still leads in `epoch`, and no election can commit a batch of an earlier leader that it lacks.
-pub(super) fn is_log_final(replica: &Partition, epoch: Option<LeaderEpoch>) -> bool {
-    let high_watermark = replica.offsets().high_watermark;
-    let may_diverge =
-        replica.with_leader_state(|state| state.may_have_diverged_successor(high_watermark));
-    epoch == Some(replica.epoch()) && (epoch == Some(LeaderEpoch(0)) || may_diverge == Some(false))
-}
-
 /// Waits briefly until the metadata of `broker` has reached `epoch`. Returns whether it has.
 pub async fn await_routing_epoch(broker: &Broker, epoch: RoutingEpoch) -> bool {
     let is_reached = || epoch == RoutingEpoch::default() || current(broker) >= epoch;
