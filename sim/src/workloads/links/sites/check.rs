@@ -327,15 +327,10 @@ fn check_commands(
 /// Checks the first occurrence of each number.
 fn check_order(property: &str, name: &str, numbers: &[u64]) -> Result<(), Failure> {
     let mut seen = BTreeSet::new();
-    match numbers
-        .iter()
-        .filter(|number| seen.insert(**number))
-        .is_sorted()
-    {
-        true => Ok(()),
-        false => Err(Failure::safety(
-            property,
-            format!("a subscriber of {name} got {numbers:?}"),
-        )),
+    let firsts = numbers.iter().filter(|number| seen.insert(**number));
+    if firsts.is_sorted() {
+        return Ok(());
     }
+    let what = format!("a subscriber of {name} got {numbers:?}");
+    Err(Failure::safety(property, what))
 }
