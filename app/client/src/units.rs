@@ -9,6 +9,7 @@
 //! A number may have decimals. An integer without a unit is in the unit of its option or setting.
 
 pub mod setting;
+pub mod time;
 
 use std::fmt;
 use std::str::FromStr;

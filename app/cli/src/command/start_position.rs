@@ -5,19 +5,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 pub use highwater_client::admin::reset::StartPosition;
 use highwater_client::kafka::OffsetSpec;
+use highwater_client::units::time::{BOUND_SYNTAX, bound, parse_time};
 use highwater_real_runtime::time;
 
 use crate::units;
 
-/// Minimum digits of a timestamp in milliseconds. A shorter number would fall in the first 11 days
-/// of 1970 and is rejected.
-const MS_DIGITS_MIN: usize = 10;
-
 const TIME_HINT: &str = "expected a time such as @2026-11-30T10:00 (UTC), @-1h (an hour ago; s, m, \
     h, d) or @1796069847123 (milliseconds since 1970, at least 10 digits)";
-
-const REPLAY_HINT: &str = "expected earliest, an age such as 15m (s, m, h, d), a time such as \
-    2026-11-30T10:00 (UTC) or 2026-11-30T12:00+02:00, or milliseconds since 1970 (at least 12 digits)";
 
 /// Parses a position.
 ///
@@ -49,7 +43,7 @@ pub fn parse(text: &str) -> Result<StartPosition, String> {
 ///
 /// # Errors
 /// A message that describes the accepted syntax.
-pub fn replay_start(text: &str) -> Result<String, &'static str> {
+pub fn replay_start(text: &str) -> Result<String, String> {
     Ok(match (since(text)?, units::duration_ms(text)) {
         (_, Ok(age_ms)) => format!("{}s", age_ms.unsigned_abs().div_ceil(1_000)),
         (StartPosition::Named(OffsetSpec::AtTime(ms)), _) => time::rfc3339(ms),
@@ -61,35 +55,20 @@ pub fn replay_start(text: &str) -> Result<String, &'static str> {
 ///
 /// # Errors
 /// A message that describes the accepted syntax.
-pub fn since(text: &str) -> Result<StartPosition, &'static str> {
+pub fn since(text: &str) -> Result<StartPosition, String> {
     if let Ok(start @ StartPosition::Named(OffsetSpec::Start)) = parse(text) {
         return Ok(start);
     }
-    let with_offset = || Some(text.parse::<jiff::Timestamp>().ok()?.as_millisecond());
-    let ms = match units::duration_ms(text) {
-        Ok(age_ms) => Some(
-            now_ms()
-                .saturating_sub_unsigned(age_ms.unsigned_abs())
-                .max(0),
-        ),
-        // Seconds since 1970 would replay the whole log.
-        Err(_) if text.len() < 12 && text.parse::<u64>().is_ok() => None,
-        Err(_) => parse_time(text, now_ms()).or_else(with_offset),
-    };
-    let ms = ms.filter(|ms| *ms >= 0).ok_or(REPLAY_HINT)?;
+    let ms = bound(text, now_ms()).ok_or_else(|| format!("expected earliest, {BOUND_SYNTAX}"))?;
     Ok(StartPosition::Named(OffsetSpec::AtTime(ms)))
 }
 
-/// Parses `text` into milliseconds since 1970. Accepts a date, such a number, or a duration before
-/// `now_ms`.
-fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
-    if text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return (text.len() >= MS_DIGITS_MIN).then(|| text.parse().ok())?;
-    }
-    let Some(ago) = text.strip_prefix('-') else {
-        return time::parse(text);
-    };
-    Some(now_ms.checked_sub(units::duration_ms(ago).ok()?)?.max(0))
+/// Parses the value of `--until` into milliseconds since 1970.
+///
+/// # Errors
+/// A message that describes the accepted syntax.
+pub fn until(text: &str) -> Result<i64, String> {
+    bound(text, now_ms()).ok_or_else(|| format!("expected {BOUND_SYNTAX}"))
 }
 
 /// The wall-clock time, in milliseconds since 1970.
@@ -135,25 +114,6 @@ mod tests {
             ("", None),
         ] {
             assert_eq!(replay_start(text).ok().as_deref(), from, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_time_is_a_date_epoch_milliseconds_or_relative_to_now() {
-        const NOW: i64 = 1_796_069_847_123;
-        for (text, ms) in [
-            ("1796069847123", Some(NOW)),
-            ("-1h", Some(NOW - 3_600_000)),
-            ("-90s", Some(NOW - 90_000)),
-            ("-2d", Some(NOW - 172_800_000)),
-            ("-9999999999999999d", None),
-            ("-99999d", Some(0)),
-            ("2027", None),
-            ("-h", None),
-            ("-1w", None),
-            ("", None),
-        ] {
-            assert_eq!(parse_time(text, NOW), ms, "{text}");
         }
     }
 }

@@ -8,7 +8,6 @@ use clap::{Args, ValueEnum};
 use highwater_kafka_log::json::JsonLines;
 use highwater_kafka_log::{Batch, Fault, FaultClass, Faults, Start, Summary};
 use highwater_log::Part;
-use highwater_real_runtime::time;
 use highwater_record::StoredBatch;
 use highwater_runtime::{DiskError, DiskErrorKind};
 use highwater_tools::directory::{Directory, PartitionLog};
@@ -70,7 +69,10 @@ enum DumpOutput {
 }
 
 fn timestamp(text: &str) -> Result<i64, &'static str> {
-    let parsed = text.parse().ok().or_else(|| time::parse(text));
+    let parsed = text
+        .parse()
+        .ok()
+        .or_else(|| highwater_client::units::time::parse(text));
     parsed.ok_or("expected milliseconds since the Unix epoch, or a time such as 2026-11-30T20:17")
 }
 
