@@ -66,7 +66,7 @@ pub use isr_change::IsrChange;
 pub use knob::{Knob, KnobValue, override_knobs};
 pub use link::{
     Link, LinkDefinition, LinkDirection, LinkId, LinkLogin, LinkOAuth, LinkSasl, LinkTls,
-    NamePatterns,
+    NamePatterns, SCHEMAS_TOPIC,
 };
 pub use link_progress::{
     BatchDigest, EarlierPlacement, LinkProgress, PlacementRules, ProducerBatches, PullProgress,

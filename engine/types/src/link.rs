@@ -114,6 +114,9 @@ pub struct LinkOAuth {
     pub extensions: Vec<(String, String)>,
 }
 
+/// The topic in which schema registries keep their state.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
 impl LinkSasl {
     /// The mechanism that has [`LinkSasl::oauth`].
     pub const OAUTH: &str = "OAUTHBEARER";
@@ -192,10 +195,15 @@ impl LinkDefinition {
     }
 
     /// Whether the link copies the topic `name`. The names of internal topics start with `__`, and no
-    /// link copies those.
+    /// link copies those. Two registries must not write to one topic, so a push link takes that of the
+    /// schemas only with a prefix, or if it names it.
     #[must_use]
     pub fn selects_topic(&self, name: &str) -> bool {
-        !name.starts_with("__") && self.topics.matches(name)
+        let would_merge_schemas = name == SCHEMAS_TOPIC
+            && self.is_push()
+            && self.remote_name(name) == name
+            && !self.topics.including().any(|pattern| pattern == name);
+        !name.starts_with("__") && !would_merge_schemas && self.topics.matches(name)
     }
 
     /// Whether this is a pull link that begins to mirror the topic `name`. If that `stores_mqtt` messages
