@@ -15,7 +15,7 @@ pub const LEVELS: &[(ClusterLevel, &str, &str)] = &[
     (
         ClusterLevel::UPTIME,
         "0.3.0",
-        "Time in which the cluster did not run does not count for retention. Default limits keep what MQTT sessions and bridges wait for. Health reports backlogs on every broker, and losses until they are acknowledged. A backup has no partial transactions. A backup has the links. A pull link copies share groups, removes the group offsets that its source has deleted, notices lost tombstones, and delivers no old records as live MQTT messages. A push link copies raised limits. A broker that was fenced stores no publishes of MQTT connections that were replaced meanwhile. A device that begins to log in keeps its session, and a new user replays nothing of a deleted one with that name. The journal takes compressed batches. A link can log in with OAuth. S3 has settings for virtual hosts and SSE-KMS. A push link can bring commands down, and places MQTT messages by mapping rules. A cluster knows its sites. A share group has settings for its backoff.",
+        "Time in which the cluster did not run does not count for retention. Default limits keep what MQTT sessions and bridges wait for. Health reports backlogs on every broker, and losses until they are acknowledged. A backup has no partial transactions. A backup has the links. A pull link copies share groups, removes the group offsets that its source has deleted, notices lost tombstones, and delivers no old records as live MQTT messages. A push link copies raised limits. A broker that was fenced stores no publishes of MQTT connections that were replaced meanwhile. A device that begins to log in keeps its session, and a new user replays nothing of a deleted one with that name. The journal takes compressed batches. A link can log in with OAuth. S3 has settings for virtual hosts and SSE-KMS. A push link can bring commands down, and places MQTT messages by mapping rules. A cluster knows its sites. A share group has settings for its backoff. The schema registry accepts changes, and ACLs can name its subjects.",
     ),
 ];
 
@@ -51,6 +51,8 @@ impl ClusterLevel {
     /// The level at which a push link brings commands down and places MQTT messages by rules, a cluster
     /// knows its sites, and a share group has settings for its backoff.
     pub const SITES: Self = Self(3);
+    /// The level at which the schema registry writes, and ACLs can be about its subjects.
+    pub const SCHEMAS: Self = Self(3);
     /// The highest level of this release.
     pub const LATEST: Self = LEVELS[LEVELS.len() - 1].0;
     /// The next level, as the tests of rolling upgrades imagine it: it adds one group setting and

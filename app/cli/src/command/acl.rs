@@ -34,6 +34,7 @@ Resources and their operations; `all` stands for every operation:
   topic:NAME    read, write, create, delete, alter, describe, describe-configs, alter-configs
   group:NAME    read, delete, describe, describe-configs, alter-configs
   txn:NAME      write, describe
+  subject:NAME  read, write (register), delete, alter-configs; of the schema registry
   cluster       create, delete, alter, describe, describe-configs, alter-configs, idempotent-write,
                 cluster-action
   mqtt:FILTER   publish (or write), subscribe (or read)
@@ -264,17 +265,17 @@ impl DeleteArgs {
 fn fetch(client: &mut Client, kind: Option<ResourceType>) -> Result<Vec<Acl>, Failure> {
     let mut acls = client.acls(kind)?;
     if kind.is_none() {
-        let mqtt = ResourceType::MQTT
+        let own = ResourceType::OWN
             .into_iter()
             .map(|it| client.acls(Some(it)));
-        match mqtt.collect::<Result<Vec<_>, _>>() {
+        match own.collect::<Result<Vec<_>, _>>() {
             // Apache Kafka closes the connection at an unknown resource type.
             Err(ClientError::Broken { addr, .. }) => writeln!(
                 terminal::stderr(),
                 "MQTT ACLs are omitted: {addr} closed the connection at the request for them, as \
                  brokers other than Highwater do."
             )?,
-            mqtt => acls.extend(mqtt?.into_iter().flatten()),
+            own => acls.extend(own?.into_iter().flatten()),
         }
     }
     acls.sort_by(|a, b| (&a.principal, a).cmp(&(&b.principal, b)));

@@ -36,8 +36,7 @@ impl Resource {
     /// prefix, and a final `\*` is a literal `*`.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         use PatternType::{Literal, Prefixed};
-        const EXPECTED: &str =
-            "expected topic:NAME, group:NAME, txn:NAME, mqtt:FILTER, client-id:ID or cluster";
+        const EXPECTED: &str = "expected topic:NAME, group:NAME, txn:NAME, mqtt:FILTER, client-id:ID, subject:NAME or cluster";
         let (kind, name) = text.split_once(':').unwrap_or((text, ""));
         let mut kinds = ResourceType::VALUES.iter().copied();
         let kind = kinds.find(|it| it.name().eq_ignore_ascii_case(kind));
@@ -108,6 +107,7 @@ impl Resource {
             ResourceType::User => &[CreateTokens, DescribeTokens],
             ResourceType::MqttTopic => &[Read, Write],
             ResourceType::MqttClientId => &[Write],
+            ResourceType::Subject => &[Read, Write, Delete, Describe, AlterConfigs],
         };
         if operation == All || known.contains(&operation) {
             return Ok(());

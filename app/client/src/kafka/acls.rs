@@ -15,7 +15,7 @@ const ANY: i8 = 1;
 
 impl Client {
     /// Lists the ACLs of one resource type, or of all of Kafka's. Only Highwater accepts
-    /// [`ResourceType::MQTT`].
+    /// [`ResourceType::OWN`].
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -30,6 +30,11 @@ impl Client {
             .with_permission_type(ANY);
         let addr = self.first_reachable()?;
         let response = self.call_at(&addr, &request, ACLS_MAX)?;
+        // During a rolling upgrade, a broker that does not know the type has no such ACL.
+        let invalid = kafka_protocol::error::ResponseError::InvalidRequest.code();
+        if kind == Some(ResourceType::Subject) && response.error_code == invalid {
+            return Ok(Vec::new());
+        }
         let message = response.error_message.map(|text| text.to_string());
         self.check(
             Right::Cluster("describe"),

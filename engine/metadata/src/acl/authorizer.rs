@@ -17,6 +17,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::index::{EVERYONE, Index};
+use highwater_types::SCHEMAS_TOPIC;
+
 use super::placeholders::{self, Placeholders};
 use super::{Acl, Operation, PatternType, Permission, ResourceType, client_id};
 use crate::MetadataState;
@@ -179,10 +181,25 @@ impl Authorizer {
             return Decision::Exempt;
         }
         let decision = self.decide_kafka(who, operation, kind, name);
+        if kind == ResourceType::Subject && decision == Decision::Unprotected {
+            // The ACLs of the topic still protect the schemas in it.
+            let is_read = matches!(operation, Operation::Read | Operation::Describe);
+            let operation = if is_read {
+                Operation::Read
+            } else {
+                Operation::Write
+            };
+            return self.decide_kafka(who, operation, ResourceType::Topic, SCHEMAS_TOPIC);
+        }
         let reaches_records =
             kind == ResourceType::Topic && matches!(operation, Operation::Read | Operation::Write);
         if !reaches_records || !decision.is_allowed() {
             return decision;
+        }
+        if name == SCHEMAS_TOPIC
+            && let Some(stricter) = self.decide_all_subjects(who, operation, decision)
+        {
+            return stricter;
         }
         let holds_any = [QUEUED_TOPIC, RETAINED_TOPIC, SESSIONS_TOPIC].contains(&name);
         if holds_any {
@@ -221,6 +238,39 @@ impl Authorizer {
             }
             None => decision,
         }
+    }
+
+    /// The topic of the schemas reaches every subject. Returns the denial if the ACLs on those override
+    /// `allowed`, the decision on `operation` on the topic.
+    fn decide_all_subjects(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        allowed: Decision<'_>,
+    ) -> Option<Decision<'_>> {
+        let covers = |acl: &Acl| match operation {
+            Operation::Read => [Operation::Read, Operation::Describe]
+                .iter()
+                .any(|read| acl.applies(*read, who.host)),
+            _ => [Operation::Write, Operation::Delete, Operation::AlterConfigs]
+                .iter()
+                .any(|write| acl.applies(*write, who.host)),
+        };
+        let mut own = self
+            .acls_of(who)
+            .flat_map(|acls| acls.of_type(ResourceType::Subject));
+        let deny = own.find(|acl| acl.permission == Permission::Deny && covers(acl));
+        let has_any = || {
+            self.state
+                .acls()
+                .all()
+                .of_type(ResourceType::Subject)
+                .next()
+                .is_some()
+        };
+        let is_unprotected = allowed == Decision::Unprotected;
+        deny.map(Decision::By)
+            .or((is_unprotected && has_any()).then_some(Decision::NotAllowed))
     }
 
     /// Whether `operation` is allowed on at least one possible resource of a type. Source: KIP-679.

@@ -73,12 +73,14 @@ coded_enum! {
         MqttTopic = 64 as "mqtt",
         /// The client ids with which an MQTT client may connect. Specific to Highwater.
         MqttClientId = 65 as "client-id",
+        /// A subject of the schema registry. Specific to Highwater.
+        Subject = 66 as "subject",
     }
 }
 
 impl ResourceType {
     /// The types that Kafka does not have.
-    pub const MQTT: [Self; 2] = [Self::MqttTopic, Self::MqttClientId];
+    pub const OWN: [Self; 3] = [Self::MqttTopic, Self::MqttClientId, Self::Subject];
 }
 
 coded_enum! {

@@ -17,7 +17,7 @@ pub enum PatternFilter {
 /// A condition on ACLs. `None` matches every value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclFilter {
-    /// `None` does not match [`ResourceType::MQTT`], on which Kafka's clients would fail.
+    /// `None` does not match [`ResourceType::OWN`], on which Kafka's clients would fail.
     pub resource_type: Option<ResourceType>,
     /// The resource name.
     pub name: Option<String>,
@@ -37,7 +37,7 @@ impl AclFilter {
     /// Whether `acl` is selected.
     #[must_use]
     pub fn matches(&self, acl: &Acl) -> bool {
-        let is_kafka = !ResourceType::MQTT.contains(&acl.resource_type);
+        let is_kafka = !ResourceType::OWN.contains(&acl.resource_type);
         let has_name = |name: &String| match self.pattern {
             PatternFilter::Match if is_kafka => acl.matches_name(name),
             _ => acl.name == *name,

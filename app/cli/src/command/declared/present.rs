@@ -158,11 +158,11 @@ impl Present {
     }
 
     fn read_acls(&mut self, client: &mut Client) -> Result<(), ClientError> {
-        let mqtt = ResourceType::MQTT
+        let own = ResourceType::OWN
             .into_iter()
             .filter(|_| self.is_highwater)
             .map(Some);
-        for kind in Vec::from_iter(mqtt.chain([None])) {
+        for kind in Vec::from_iter(own.chain([None])) {
             let acls = match client.acls(kind) {
                 Err(error) if error.is_security_disabled() => Vec::new(),
                 acls => acls?,

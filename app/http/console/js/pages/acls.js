@@ -15,6 +15,7 @@ const TYPES = {
     NAME_HINT,
   ],
   group: ["Consumer group", "read, delete, describe, describe-configs, alter-configs", NAME_HINT],
+  subject: ["Schema subject", "read, write, delete, alter-configs", NAME_HINT],
   txn: ["Transactional id", "write, describe", NAME_HINT],
   cluster: [
     "Cluster",

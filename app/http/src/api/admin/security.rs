@@ -176,7 +176,7 @@ fn quota_value(key: QuotaKey, text: &str) -> Result<f64, ApiError> {
 
 fn all_acls(client: &mut Client) -> Result<Vec<Acl>, ApiError> {
     let mut acls = client.acls(None)?;
-    for kind in ResourceType::MQTT {
+    for kind in ResourceType::OWN {
         acls.extend(client.acls(Some(kind))?);
     }
     Ok(acls)

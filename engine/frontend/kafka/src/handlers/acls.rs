@@ -19,6 +19,7 @@ use highwater_protocol_kafka::message::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, DescribeAclsResponse,
 };
+use highwater_types::ClusterLevel;
 
 use super::topics::{ApiError, error_fields, text};
 use crate::KafkaFrontend;
@@ -91,6 +92,12 @@ pub(crate) async fn create(
     let checked = |asked| {
         let acl = acl(asked)?;
         check_host(&acl.host)?;
+        if acl.resource_type == ResourceType::Subject
+            && frontend.broker.level() < ClusterLevel::SCHEMAS
+        {
+            let why = "An ACL on a subject needs cluster level 3: see `highwater cluster upgrade`.";
+            return Err((ResponseError::InvalidRequest, why.to_owned()));
+        }
         Ok(acl)
     };
     let acls: Vec<Result<_, ApiError>> = request.creations.iter().map(checked).collect();

@@ -67,7 +67,7 @@ impl Comparer<'_> {
         outcome?;
         let mut resources = response.resources;
         // Kafka's clients could not decode these types, so Highwater returns them only on request.
-        for own_type in [ResourceType::MqttTopic, ResourceType::MqttClientId] {
+        for own_type in ResourceType::OWN {
             if self.is_standby {
                 let request = request.clone().with_resource_type_filter(own_type as i8);
                 resources.extend(
