@@ -96,7 +96,7 @@ impl WireCode for highwater_broker::access::AppendRejection {
             Self::DiskFull | Self::AwaitsLink => ResponseError::KafkaStorageError,
             Self::TooLarge(_) => ResponseError::MessageTooLarge,
             // Producers treat a sequence error as fatal, so it must not be returned.
-            Self::LeaseExpired => ResponseError::NotLeaderOrFollower,
+            Self::LeaseExpired | Self::Overtaken => ResponseError::NotLeaderOrFollower,
             Self::Misplaced => ResponseError::FencedLeaderEpoch,
             Self::Unmappable(..) => ResponseError::InvalidRecord,
             Self::TooManyProducers(_) | Self::Mirrored(_) => ResponseError::PolicyViolation,

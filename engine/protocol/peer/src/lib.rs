@@ -46,8 +46,8 @@ pub use handlers::{Caller, Handlers, Pending};
 pub use hello::{HELLO_BYTES, Hello, PEER_VERSION, PEER_VERSION_OLDEST};
 pub use highwater_codec::{BadReason, DecodeError, Field, Input, Output, encoded, tagged};
 pub use partition::{
-    Append, AppendForClients, AppendOnce, AppendOutcome, CommittedEnd, NextSequence, Read,
-    ReadOutcome, SeekQuery, SeekResult, SeekTarget,
+    Append, AppendAt, AppendForClients, AppendOnce, AppendOutcome, CommittedEnd, NextSequence,
+    Read, ReadOutcome, SeekQuery, SeekResult, SeekTarget,
 };
 pub use rebalance::{
     BrokerPlan, CancelRebalance, DescribeLogSizes, DescribeRebalance, HasMqttClients, LogSizes,

@@ -42,6 +42,17 @@ message! {
         pub batch: Bytes,
     } -> Result<Offset, String>;
 
+    /// Like [`AppendOnce`], but only if the batch gets this offset. The response is `None` if the log
+    /// ends elsewhere; nothing was appended then.
+    key 36, version 1: AppendAt {
+        /// The topic and partition.
+        pub partition: TopicIdPartition,
+        /// The log end offset up to which the caller has read.
+        pub offset: Offset,
+        /// As in [`Append`].
+        pub batch: Bytes,
+    } -> Option<Result<Offset, String>>;
+
     /// Reads committed batches from a partition's leader.
     key 32, version 1: Read {
         /// The topic and partition.

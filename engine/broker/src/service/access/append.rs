@@ -13,7 +13,7 @@ use highwater_protocol_peer::{
 use highwater_record::{CrcSeed, StagedBatch};
 use highwater_runtime::WriteClass;
 use highwater_types::{
-    LimitExceeded, Principal, ProducerId, RoutingEpoch, TopicIdPartition, plant,
+    LimitExceeded, Offset, Principal, ProducerId, RoutingEpoch, TopicIdPartition, plant,
 };
 
 use super::placed_batch::PlacedBatch;
@@ -35,6 +35,8 @@ pub(super) enum Source<'a> {
     Producer(BatchSender<'a>),
     /// The client connections of a broker.
     Connections(Origin),
+    /// A broker's own records, which must get this offset.
+    At(Offset),
 }
 
 /// The client that has sent a batch.
@@ -77,6 +79,9 @@ pub enum AppendRejection {
     /// records again.
     #[error("the routing epoch is not the current one")]
     Misplaced,
+    /// The log does not end where the writer has expected. Read the new records, and decide again.
+    #[error("another writer has appended first")]
+    Overtaken,
     /// A link mirrors the topic; a retry fails too.
     #[error(transparent)]
     Mirrored(MirroredTopic),
@@ -104,6 +109,27 @@ pub fn append_to_leader(
     check_space(broker, partition)?;
     let source = sender.map_or(Source::Broker, Source::Producer);
     append_with_space(broker, partition, settings, batch, original, acks, source)
+}
+
+/// Like [`append_to_leader`] with acks=all, for a broker's own batch, which must get the `offset` if there
+/// is one.
+pub(super) fn append_own(
+    broker: &Broker,
+    partition: &Partition,
+    settings: &TopicSettings,
+    batch: &mut StagedBatch,
+    offset: Option<Offset>,
+) -> Result<Appended, AppendRejection> {
+    check_space(broker, partition)?;
+    let source = offset.map_or(Source::Broker, Source::At);
+    match append_with_space(broker, partition, settings, batch, None, Acks::All, source) {
+        Err(AppendRejection::Partition(ProduceError::NotLeader))
+            if offset.is_some_and(|offset| partition.offsets().end != offset) =>
+        {
+            Err(AppendRejection::Overtaken)
+        }
+        appended => appended,
+    }
 }
 
 #[inline]
@@ -182,7 +208,7 @@ fn append_with_space(
     let (sender, placed_in, origin) = match source {
         Source::Producer(sender) => (Some(sender.principal), sender.routing_epoch, None),
         Source::Connections(origin) => (None, None, Some(origin)),
-        Source::Broker | Source::Wills => (None, None, None),
+        Source::Broker | Source::Wills | Source::At(_) => (None, None, None),
     };
     plant!("link-placement-unfenced" => let placed_in = None);
     let placed = placed_in.map(|epoch| PlacedBatch::new(epoch, partition, batch));
@@ -207,6 +233,7 @@ fn append_with_space(
             .is_none_or(|placed| placed.admit(broker, log))
             && batch_routing_epoch.is_none_or(|epoch| epoch == routing_epoch::current(broker))
             && origin.is_none_or(|origin| origin.is_current(&broker.metadata().state()))
+            && !matches!(source, Source::At(offset) if offset != log.end())
     };
     let producer = sender.zip(batch.facts().producer);
     // Making space for a new producer locks other partitions. So if its user is at the limit, the

@@ -12,19 +12,20 @@ use highwater_log::AppendError;
 use highwater_metadata::acl::Identity;
 use highwater_metadata::quotas::QuotaKey;
 use highwater_partition::{
-    Ack, Acks, DelayedFetch, Isolation, Partition, ProduceError, ReadBudget, Readable, Watermarks,
+    Ack, DelayedFetch, Isolation, Partition, ProduceError, ReadBudget, Readable, Watermarks,
 };
 use highwater_protocol_peer::{
-    AppendOnce, PeerRejection, Request, Response, SeekQuery, SeekResult, SeekTarget,
+    AppendAt, PeerRejection, Request, Response, SeekQuery, SeekResult, SeekTarget,
 };
 use highwater_record::{BatchHead, CrcSeed, FrameView, StagedBatch};
 use highwater_runtime::Runtime;
 use highwater_runtime::task::{timeout, yield_now};
 use highwater_types::{BrokerId, Offset, Position, TopicIdPartition};
 
+use super::append::append_own;
 use super::read::NO_REPLICA;
 use super::routing_epoch::{self, await_routing_epoch};
-use super::{AppendRejection, Router, append_to_leader};
+use super::{AppendRejection, Router};
 use crate::{Broker, ClientQuotas, QuotaClient, Throttle};
 
 /// The client id under which ACLs and quotas apply to browsing, and with which it publishes.
@@ -217,12 +218,13 @@ impl Router {
     }
 }
 
-/// Handles [`AppendOnce`].
+/// Handles [`AppendAt`], and without an `offset`, [`highwater_protocol_peer::AppendOnce`].
 pub(crate) async fn handle_append_once(
     broker: &Arc<Broker>,
     key: TopicIdPartition,
     bytes: Bytes,
-) -> Response<AppendOnce> {
+    offset: Option<Offset>,
+) -> Response<AppendAt> {
     // The sender does not retry, and its metadata may be newer.
     await_routing_epoch(broker, routing_epoch::of_batch(&bytes).unwrap_or_default()).await;
     let impossible = |why: String| Err(PeerRejection::Impossible(why));
@@ -236,19 +238,11 @@ pub(crate) async fn handle_append_once(
         let Some((partition, topic)) = catalog.with_key(key).zip(catalog.with_id(key.topic)) else {
             return Err(PeerRejection::unavailable(NO_REPLICA));
         };
-        let settings = &topic.settings;
-        append_to_leader(
-            broker,
-            partition,
-            settings,
-            &mut batch,
-            None,
-            Acks::All,
-            None,
-        )
+        append_own(broker, partition, &topic.settings, &mut batch, offset)
     };
     let appended = match appended {
         Ok(appended) => appended,
+        Err(AppendRejection::Overtaken) => return Ok(None),
         Err(
             error @ (AppendRejection::TooLarge(_)
             | AppendRejection::Mirrored(_)
@@ -258,20 +252,20 @@ pub(crate) async fn handle_append_once(
         }
         // Recovery may find the batch of a failed write.
         Err(AppendRejection::Partition(error @ ProduceError::Log(AppendError::Failed(_)))) => {
-            return Ok(Err(error.to_string()));
+            return Ok(Some(Err(error.to_string())));
         }
         Err(error) => return Err(PeerRejection::unavailable(error)),
     };
     if let Ack::Wait(ack) = appended.ack {
         let why = match timeout(broker.runtime(), WRITE_TIMEOUT, ack).await {
-            Some(Ok(Ok(()))) => return Ok(Ok(appended.base_offset)),
+            Some(Ok(Ok(()))) => return Ok(Some(Ok(appended.base_offset))),
             Some(Ok(Err(error))) => error.to_string(),
             Some(Err(_)) => "the broker is stopping".to_owned(),
             None => "the ISR did not acknowledge it in time".to_owned(),
         };
-        return Ok(Err(why));
+        return Ok(Some(Err(why)));
     }
-    Ok(Ok(appended.base_offset))
+    Ok(Some(Ok(appended.base_offset)))
 }
 
 /// Handles [`SeekQuery`].

@@ -29,8 +29,8 @@ use std::sync::Arc;
 
 use highwater_partition::Partition;
 use highwater_protocol_peer::{
-    AnyResponse, Append, AppendForClients, AppendOnce, CommittedEnd, EncodedRequest, Handlers,
-    NextSequence, Pending, Read, SeekQuery,
+    AnyResponse, Append, AppendAt, AppendForClients, AppendOnce, CommittedEnd, EncodedRequest,
+    Handlers, NextSequence, Pending, Read, SeekQuery,
 };
 use highwater_types::{Offset, TopicIdPartition};
 
@@ -109,7 +109,17 @@ pub(crate) fn add_handlers(broker: &Arc<Broker>, handlers: &mut Handlers) {
         handle_append(&broker, request.partition, request.batch, source).await
     });
     handlers.add(broker, async |broker, _, request: AppendOnce| {
-        handle_append_once(&broker, request.partition, request.batch).await
+        let appended = handle_append_once(&broker, request.partition, request.batch, None).await?;
+        Ok(appended.expect("any offset will do"))
+    });
+    handlers.add(broker, async |broker, _, request: AppendAt| {
+        handle_append_once(
+            &broker,
+            request.partition,
+            request.batch,
+            Some(request.offset),
+        )
+        .await
     });
     handlers.add(broker, async |broker, _, request: SeekQuery| {
         handle_seek(&broker, request).await
