@@ -24,6 +24,7 @@ pub const KNOBS: &[(&str, &[u64])] = &[
     ("knob.kafka.pending.responses", &[1, 2]),
     ("knob.kafka.produce.yield.bytes", &[1, 500]),
     ("knob.key.index.builder.records", &[3, 20]),
+    ("knob.key.index.span.records", &[1, 4]),
     ("knob.key.index.job.files", &[1, 2]),
     ("knob.key.index.merged.offsets", &[1, 3]),
     ("knob.key.index.read.bytes", &[1, 1_000]),

@@ -8,6 +8,7 @@ use highwater_types::{Knob, Offset, Position};
 use siphasher::sip::SipHasher13;
 
 use super::format::{Encoder, FileName, KEY_BYTES_MAX};
+use super::time_spans::{RESERVED, SpanBuilder};
 
 /// A builder is full at any of these limits, which bound its memory to about 24 MiB.
 const RECORDS_MAX: Knob<usize> = Knob::new("key.index.builder.records", 500_000);
@@ -34,11 +35,13 @@ pub(crate) struct Builder {
     /// For each record, its index into `keys` and its offset.
     record_keys: Vec<u32>,
     offsets: Vec<Offset>,
+    spans: SpanBuilder,
 }
 
 impl Builder {
     pub(crate) fn new(range: Range<Offset>, hash_key: u64) -> Self {
         Self {
+            spans: SpanBuilder::new(range.start),
             rest: range,
             log_len: 0,
             hasher: SipHasher13::new_with_keys(hash_key, 0),
@@ -76,10 +79,12 @@ impl Builder {
             let mut frames = batch.verified_frames();
             while let Some(frame) = frames.step(Check::Head) {
                 let Ok(frame) = frame else { return };
-                if let Some(key) = frame.key
-                    && self.rest.contains(&frame.offset)
-                    && !frame.flags.has(Flags::CONTROL)
-                {
+                if !self.rest.contains(&frame.offset) || frame.flags.has(Flags::CONTROL) {
+                    continue;
+                }
+                self.spans.add(frame.offset, frame.timestamp);
+                self.rest.start = frame.offset.plus(1);
+                if let Some(key) = frame.key.filter(|key| key.first() != Some(&RESERVED)) {
                     self.add(key, frame.offset);
                 }
             }
@@ -130,6 +135,9 @@ impl Builder {
         let mut encoder = Encoder::new(name);
         for id in ids {
             encoder.push(key_of(id), slice(&grouped, &(bounds[id]..bounds[id + 1])));
+        }
+        for span in self.spans.finish(name.end) {
+            encoder.push(&span.key(), &[span.offsets.start]);
         }
         encoder.finish()
     }

@@ -8,6 +8,7 @@ use highwater_types::{Knob, Offset, plant};
 use super::format::{
     Encoder, Entry, FOOTER_BYTES, FileError, FileName, KEY_BYTES_MAX, Node, Pointer,
 };
+use super::time_spans::RESERVED;
 use super::{KeyFilter, KeyMatch};
 
 /// A search gives up if more than one of this many offsets matches, unless the matches are few.
@@ -111,7 +112,9 @@ impl Cursor {
             let prefix = filter.prefix(pattern);
             let prefix = &prefix[..prefix.len().min(KEY_BYTES_MAX)];
             self.seek(prefix, from)?;
-            while let Some(entry) = self.entry().filter(|entry| entry.key.starts_with(prefix)) {
+            while let Some(entry) = self.entry().filter(|entry| entry.key.starts_with(prefix))
+                && entry.key.first() != Some(&RESERVED)
+            {
                 // A truncated key may match, whatever its start says.
                 let outcome = match entry.key.len() {
                     KEY_BYTES_MAX.. => KeyMatch::Match,
@@ -140,6 +143,12 @@ impl Cursor {
         found.sort_unstable();
         found.dedup();
         Ok(Some(found))
+    }
+
+    /// The first key that is not less than `key`.
+    pub(super) fn key_from(&mut self, key: &[u8]) -> Result<Option<&[u8]>, FileError> {
+        self.seek(key, Offset::ZERO)?;
+        Ok(self.entry().map(|entry| entry.key))
     }
 
     /// The current entry; `None` at the end of the file.

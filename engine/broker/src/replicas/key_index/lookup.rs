@@ -21,7 +21,7 @@ const JOB_SEEKS_MAX: u64 = 16_384;
 const CACHE_ENTRY_BYTES: usize = 384;
 
 /// A set of record keys: the union of some patterns, whose syntax the front end defines. A record
-/// with a null key never matches.
+/// with a null key never matches, nor does one whose key starts with the byte 0xff.
 pub trait KeyFilter: Send + Sync + 'static {
     /// The number of patterns.
     fn pattern_count(&self) -> usize;

@@ -18,6 +18,7 @@ mod indexer;
 mod lookup;
 #[cfg(test)]
 mod tests;
+mod time_spans;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

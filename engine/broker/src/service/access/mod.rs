@@ -46,7 +46,7 @@ pub use mirrored::{MirroredTopic, append_mirrored};
 use origin::Origin;
 pub use read::{RESPONSE_TIMEOUT, ReadFailure, Records, read_local, read_uncommitted};
 use read::{handle_committed_end, handle_read};
-pub use read_by_key::read_by_key;
+pub use read_by_key::{next_in_time, read_by_key};
 pub use router::Router;
 pub use routing_epoch::{await_routing_epoch, fenced_end};
 pub use sequence::encode_batch;

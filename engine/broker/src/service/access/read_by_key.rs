@@ -77,6 +77,31 @@ pub fn read_by_key<'a>(
     })
 }
 
+/// The next part of the committed `offsets` that may have a timestamp in `times`, by the key index of the
+/// local `replica`. No record before it has one. It is empty only if it begins after `offsets.start`.
+pub fn next_in_time<'a>(
+    broker: &'a Broker,
+    replica: &'a Partition,
+    offsets: Range<Offset>,
+    times: Range<i64>,
+) -> LocalBoxFuture<'a, Range<Offset>> {
+    Box::pin(async move {
+        let (from, index) = (offsets.start, &broker.key_index);
+        let tier = (from < replica.offsets().start).then(|| broker.tiers.begin_read(replica, None));
+        let run = match tier.map(|tier| tier.filter(|tier| tier.offsets.start <= from)) {
+            None => index.next_in_time(replica, from, times).await,
+            // The read reports what is wrong.
+            Some(None) => offsets.clone(),
+            Some(Some(tier)) => match tier.wait_for(|tier| tier.key_index(from)).await {
+                Ok(Ok(found)) => index.next_in_time_in_chunk(found, from, times).await,
+                Ok(Err(end)) => from..end,
+                Err(_) => offsets.clone(),
+            },
+        };
+        run.start.min(offsets.end)..run.end.min(offsets.end)
+    })
+}
+
 /// Plans a read at `from` with the key index of its chunk; `None` unless `replica` can read that.
 async fn plan_tiered(
     broker: &Broker,
