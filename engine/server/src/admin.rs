@@ -7,6 +7,9 @@ use bytes::Bytes;
 use highwater_broker::access::Router;
 use highwater_frontend_kafka::KafkaFrontend;
 use highwater_metadata::acl::Identity;
+use highwater_protocol_admin::{decode_response, encode_request};
+use highwater_protocol_peer::{PEER_LEN_BYTES, Request, Response};
+use highwater_types::BrokerId;
 
 use crate::Server;
 
@@ -23,6 +26,21 @@ impl AdminRequests {
             kafka: Arc::clone(&server.kafka),
             router: Router::new(Arc::clone(&server.broker)),
         }
+    }
+
+    /// Sends `request` to the broker `to` in the name of `who`. Returns `None` if the outcome is unknown.
+    pub async fn call<R: Request>(
+        &self,
+        who: &Identity,
+        to: BrokerId,
+        request: &R,
+    ) -> Option<Response<R>> {
+        let frame = Bytes::from(encode_request(request, 0).concat()).slice(PEER_LEN_BYTES..);
+        let response = self
+            .handle(who, &format!("broker-{}:0", to.0), frame)
+            .await?;
+        // The length and the correlation id come first.
+        decode_response::<R>(response.slice(response.len().min(PEER_LEN_BYTES + 4)..)).ok()
     }
 
     /// See [`KafkaFrontend::handle_for_http`].

@@ -10,17 +10,20 @@ pub mod browser;
 pub mod cluster_view;
 mod commands;
 pub mod health;
+mod history;
 pub mod logins;
 pub mod metrics;
 pub mod peer;
+mod user_requests;
 
 pub use highwater_frontend_kafka::{RequestSpawner, RequestTask};
 pub use highwater_frontend_mqtt::{BridgeDialer, Dialed};
 pub use highwater_link::{Dialer, Links, TokenError};
+pub use user_requests::RegistryHandler;
 
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use highwater_broker::{
@@ -34,7 +37,9 @@ use highwater_runtime::task::{Either, select_biased};
 use highwater_runtime::{DiskError, Listener, Runtime};
 
 use crate::cluster_view::Reporter;
+use crate::history::History;
 use crate::metrics::TopicAppends;
+use crate::user_requests::UserHandlers;
 
 /// A startup in progress. The entry points of [`Server`] return boxed futures, because an async body
 /// is compiled in the crate that polls it.
@@ -55,6 +60,7 @@ pub struct Server {
     _reporter: Arc<Reporter>,
     health: Arc<health::Monitor>,
     topic_appends: Arc<TopicAppends>,
+    user_handlers: Arc<UserHandlers>,
 }
 
 impl Server {
@@ -86,16 +92,21 @@ impl Server {
         let broker = Arc::clone(startup.broker());
         let security = Security::new(&broker);
         let quotas = ClientQuotas::new(broker.runtime(), broker.metadata(), &broker.settings());
-        let kafka = KafkaFrontend::new(
-            Arc::clone(&broker),
-            Arc::clone(&security),
-            Arc::clone(&quotas),
-        );
         let mqtt = MqttFrontend::new(
             Arc::clone(&broker),
             Arc::clone(&security),
             Arc::clone(&quotas),
         );
+        let user_handlers = Arc::new(UserHandlers {
+            history: History::new(&broker, &security, &quotas, &mqtt),
+            registry: OnceLock::new(),
+        });
+        let kafka = KafkaFrontend::new(
+            Arc::clone(&broker),
+            Arc::clone(&security),
+            Arc::clone(&quotas),
+        );
+        kafka.set_user_requests(user_handlers.clone());
         let links = Links::new(&broker);
         mqtt.set_link_connector(Box::new(commands::Connector(Arc::downgrade(&links))));
         let reporter = Reporter::new(&broker, &kafka, &mqtt);
@@ -124,6 +135,7 @@ impl Server {
                 _reporter: reporter,
                 health,
                 topic_appends: Arc::default(),
+                user_handlers,
             },
             report,
         ))
@@ -163,6 +175,11 @@ impl Server {
     /// Moves large Kafka requests to another thread. Call it before [`Server::serve`].
     pub fn set_request_spawner(&self, spawner: RequestSpawner) {
         self.kafka.set_request_spawner(spawner);
+    }
+
+    /// Serves the schema registry on the Kafka listeners. Call it before [`Server::serve`].
+    pub fn set_registry(&self, handler: RegistryHandler) {
+        self.user_handlers.registry.get_or_init(|| handler);
     }
 
     /// Serves the clients of `listeners` on the calling core until the broker stops.

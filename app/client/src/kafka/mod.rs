@@ -123,7 +123,8 @@ impl Client {
     }
 
     /// Creates a client of the same cluster, with no connections, for use on another thread.
-    fn sibling(&self) -> Self {
+    #[must_use]
+    pub fn sibling(&self) -> Self {
         Self {
             bootstrap: self.bootstrap.clone(),
             login: self.login.clone(),

@@ -1,11 +1,16 @@
 //! The requests that only Highwater serves: see [`highwater_protocol_admin`].
 
+use bytes::Bytes;
 use highwater_metadata::acl::Operation;
 use highwater_protocol_admin::health::{AcknowledgeLosses, DescribeHealth, Reason, Report};
+use highwater_protocol_admin::history::{
+    HistoryQuery, HistoryRange, HistoryReply, PlanHistory, ReadHistory, Refusal,
+};
 use highwater_protocol_admin::{
-    AccessQuery, ClientCursor, ClientFilter, ClientPage, DeleteSession, DescribeDisconnect,
-    DescribeMapping, DescribeRejected, DescribeSession, Disconnect, DisconnectClients, ListClients,
-    ListSessions, MappingStatus, SessionDescription, SkipRejected, SkipRetained,
+    AccessQuery, CallRegistry, ClientCursor, ClientFilter, ClientPage, DeleteSession,
+    DescribeDisconnect, DescribeMapping, DescribeRejected, DescribeSession, Disconnect,
+    DisconnectClients, ListClients, ListSessions, MappingStatus, SessionDescription, SkipRejected,
+    SkipRetained,
 };
 use highwater_protocol_peer::{PeerRejection, Request};
 use highwater_types::{BrokerId, Offset};
@@ -166,6 +171,48 @@ impl Client {
         filter: ClientFilter,
     ) -> Result<Vec<(BrokerId, Option<u64>)>, ClientError> {
         self.call_admin(None, &DisconnectClients(filter), "disconnect clients")
+    }
+
+    /// Sends one request of the schema registry's REST API. Returns the HTTP status and the body.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; a change may be made all the same.
+    pub fn call_registry(
+        &mut self,
+        method: &str,
+        target: &str,
+        body: Vec<u8>,
+    ) -> Result<(u16, Bytes), ClientError> {
+        let call = CallRegistry {
+            method: method.to_owned(),
+            target: target.to_owned(),
+            body: body.into(),
+            is_forwarded: false,
+        };
+        self.call_admin(None, &call, "call the schema registry")
+    }
+
+    /// Asks once for the offsets that hold the records of `query`.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn plan_history(
+        &mut self,
+        query: &HistoryQuery,
+    ) -> Result<Result<Vec<HistoryRange>, Refusal>, ClientError> {
+        self.call_admin_once(None, &PlanHistory(query.clone()), "read the history")
+    }
+
+    /// Asks the broker at `addr`, or any, once for a page of the history.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn read_history(
+        &mut self,
+        addr: Option<&str>,
+        request: &ReadHistory,
+    ) -> Result<Result<HistoryReply, Refusal>, ClientError> {
+        self.call_admin_once(addr, request, "read the history")
     }
 
     /// Sends `call`, and retries while the broker reports a transient failure.

@@ -8,15 +8,27 @@ use bytes::Bytes;
 use highwater_broker::{Security, access};
 use highwater_metadata::acl::{CLUSTER_NAME, Identity, Operation, ResourceType};
 use highwater_protocol_admin::health::{AcknowledgeLosses, DescribeHealth};
+use highwater_protocol_admin::history::{PlanHistory, ReadHistory};
 use highwater_protocol_admin::sites::{
     DescribeRouting, DescribeSites, ForgetSite, ReportSite, SwitchToMqtt,
 };
 use highwater_protocol_admin::{self as admin, ADMIN_API_KEY, AccessQuery, Authorization, links};
 use highwater_protocol_peer::{AnyResponse, EncodedRequest, PeerRejection, Request};
+use highwater_runtime::task::LocalBoxFuture;
 
 use crate::KafkaFrontend;
 use crate::audit;
 use crate::client::Caller;
+
+/// Handles the requests that reach beyond this front end, and checks the user's rights for them.
+pub trait UserRequests: Send + Sync {
+    /// The response to `request` of `who`. Its key is that of a request for the history or the registry.
+    fn handle<'a>(
+        &'a self,
+        who: &'a Identity,
+        request: EncodedRequest,
+    ) -> LocalBoxFuture<'a, AnyResponse>;
+}
 
 /// Returns the response to `frame` if it is one of these requests.
 pub(crate) async fn handle(
@@ -117,6 +129,13 @@ async fn respond(
         ReportSite::KEY => {
             sites::report(frontend, caller, request.decode()?).await?;
             return Ok(Box::new(()));
+        }
+        PlanHistory::KEY | ReadHistory::KEY | admin::CallRegistry::KEY => {
+            let handler = frontend
+                .user_requests
+                .get()
+                .ok_or(PeerRejection::Unsupported)?;
+            return handler.handle(&caller.identity, request).await;
         }
         DescribeSites::KEY => require(Operation::Describe)?,
         ForgetSite::KEY => require(Operation::Alter)?,

@@ -1,7 +1,7 @@
 //! The state that all Kafka connections of a broker share.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use highwater_runtime::task::{LocalBoxFuture, Semaphore};
 use highwater_runtime::{Listener, Lock, LogLimiter, Runtime, warn};
 use highwater_types::{LimitExceeded, MemoryKind, Principal, TopicId, TopicIdPartition};
 
+use crate::admin::UserRequests;
 use crate::authorization::Access;
 use crate::client::{Caller, Client, ClientSoftware};
 use crate::connection;
@@ -53,6 +54,7 @@ pub struct KafkaFrontend {
     pub(crate) sequence_gaps: SequenceGaps,
     pub(crate) forwarding: Forwarding,
     pub(crate) large_requests: LargeRequests,
+    pub(crate) user_requests: OnceLock<Arc<dyn UserRequests>>,
     pub(crate) controller_requests: Semaphore,
     compute_jobs: Semaphore,
     sessions: Lock<SessionCache>,
@@ -79,6 +81,7 @@ impl KafkaFrontend {
             transactions: Coordinators::new(Arc::clone(&broker), Transactions::new(&broker)),
             security,
             quotas,
+            user_requests: OnceLock::new(),
             share: ShareManager::new(&broker),
             scratch: ScratchPool::default(),
             loaded_bytes_max: memory.budget().size_max(MemoryKind::BlockCache) / 4,
@@ -101,6 +104,11 @@ impl KafkaFrontend {
     /// Moves large requests to another thread. Only the first call has an effect.
     pub fn set_request_spawner(&self, spawner: RequestSpawner) {
         self.large_requests.spawner.get_or_init(|| spawner);
+    }
+
+    /// Sets the handler of the history and the registry. Only the first call has an effect.
+    pub fn set_user_requests(&self, handler: Arc<dyn UserRequests>) {
+        self.user_requests.get_or_init(|| handler);
     }
 
     /// The counters for metrics.

@@ -38,6 +38,7 @@ mod throttles;
 mod transactions;
 mod unsupported;
 
+pub use admin::UserRequests;
 pub use forward::SingleRecord;
 pub use frontend::KafkaFrontend;
 pub use large_requests::{RequestSpawner, RequestTask};

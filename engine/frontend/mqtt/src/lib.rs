@@ -63,7 +63,7 @@ mod unread;
 pub use admin::{
     Coverage, HistoryMessage, LatestMessage, MessageView, MessageViewer, MqttTotals, PublishTotals,
     PublishedChild, PublishedLevel, PublishedNames, RetainedMessage, SessionList, SessionView,
-    SingleMessage, SubscriptionView,
+    SingleMessage, StoredMessages, SubscriptionView,
 };
 pub use context::bridges::BridgeStatus;
 pub use context::dialer::{BridgeDialer, Dialed, LinkConnector};

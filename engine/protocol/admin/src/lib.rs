@@ -11,8 +11,10 @@
 
 mod clients;
 pub mod health;
+pub mod history;
 pub mod link_summary;
 pub mod links;
+mod registry;
 mod requests;
 mod secrets;
 pub mod sites;
@@ -31,6 +33,7 @@ pub use highwater_protocol_peer::{
     DescribeBackup, DescribeRebalance, DescribeUpgrade, ListBackups, PartitionMove, PlanRebalance,
     RebalancePlan, RebalanceStatus, StartRebalance, TakeOverStore, VerifyBackup,
 };
+pub use registry::CallRegistry;
 pub use requests::{
     AccessQuery, Authorization, CheckRecords, DeleteSession, DescribeDisconnect, DescribeMapping,
     DescribeRejected, DescribeSession, Disconnect, ListSessions, MappingStatus, RecordCheck,

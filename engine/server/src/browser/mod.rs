@@ -25,6 +25,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_broker::Security;
 use highwater_broker::access::Router;
 use highwater_broker::audit::{Change, Outcome};
 use highwater_frontend_mqtt::PublishedNames;
@@ -40,7 +41,11 @@ pub use highwater_frontend_mqtt::{
 };
 pub use history::{HistoryEntry, HistoryView};
 pub use mqtt::{ChildView, SubscriberView, TreeView};
-pub use record_view::{BytesView, HeaderView, KafkaView, MqttView, PropertyView, RecordView};
+pub use record_view::{
+    BytesView, DecodedSearch, DecodedView, HeaderView, KafkaView, MqttView, PropertyView,
+    RecordView,
+};
+pub(crate) use records::find_topic;
 
 use crate::Server;
 
@@ -178,21 +183,32 @@ impl Browser {
         );
     }
 
-    /// Checks the ACLs, and logs a denial.
     fn authorize(
         &self,
         who: &Identity,
         operation: Operation,
-        (kind, name): (ResourceType, &str),
+        resource: (ResourceType, &str),
     ) -> Result<(), BrowseError> {
-        let security = &self.server.security;
-        let authorizer = security.authorizer();
-        let decision = authorizer.authorize(who, operation, kind, name);
-        if security.enforce(who, operation, (kind, name), decision) {
-            Ok(())
-        } else {
-            Err(denied(who, operation, (kind, name)))
-        }
+        authorize(&self.server.security, who, operation, resource)
+    }
+}
+
+/// Checks the ACLs, and logs a denial.
+///
+/// # Errors
+/// [`BrowseError::Denied`].
+pub fn authorize(
+    security: &Security,
+    who: &Identity,
+    operation: Operation,
+    (kind, name): (ResourceType, &str),
+) -> Result<(), BrowseError> {
+    let authorizer = security.authorizer();
+    let decision = authorizer.authorize(who, operation, kind, name);
+    if security.enforce(who, operation, (kind, name), decision) {
+        Ok(())
+    } else {
+        Err(denied(who, operation, (kind, name)))
     }
 }
 

@@ -115,6 +115,25 @@ pub struct BytesView {
     /// Whether they are fewer than `len`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_truncated: bool,
+    /// The bytes as JSON, if they name a schema. The engine knows none, so its caller sets this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded: Option<DecodedView>,
+    /// Why they are not decoded although they seem to name a schema, as a clause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undecoded: Option<String>,
+}
+
+/// See [`BytesView::decoded`].
+#[derive(Debug, Serialize)]
+pub struct DecodedView {
+    /// The JSON text, or its start.
+    pub json: String,
+    /// Whether it is only the start.
+    pub is_truncated: bool,
+    /// The name of the format.
+    pub format: &'static str,
+    /// The id of the schema, if it is a registered one.
+    pub schema_id: Option<u32>,
 }
 
 impl BytesView {
@@ -139,6 +158,8 @@ impl BytesView {
             text: text.map(str::to_owned),
             base64: text.is_none().then(|| STANDARD.encode(prefix)),
             is_truncated,
+            decoded: None,
+            undecoded: None,
         }
     }
 }
@@ -186,8 +207,12 @@ fn kafka_headers<'a>(frame: &FrameView<'a>, builder: &'a mut HeadersBuilder) -> 
     })
 }
 
+/// Whether a record with this key and this value has the wanted text once it is decoded.
+pub type DecodedSearch = Box<dyn FnMut(&[u8], &[u8]) -> bool>;
+
 /// Selects the records that contain a text.
 pub(super) struct Filter {
+    pub(super) decoded: Option<DecodedSearch>,
     finder: Finder<'static>,
     headers: HeadersBuilder,
 }
@@ -196,6 +221,7 @@ impl Filter {
     /// An empty `text` selects every record.
     pub(super) fn new(text: &str) -> Self {
         Self {
+            decoded: None,
             finder: Finder::new(text).into_owned(),
             headers: HeadersBuilder::default(),
         }
@@ -207,6 +233,12 @@ impl Filter {
             || has(frame.key)
             || has(frame.value)
             || kafka_headers(frame, &mut self.headers).any(|it| has(Some(it.0)) || has(it.1))
+            || (self.decoded.as_mut()).is_some_and(|has_decoded| {
+                has_decoded(
+                    frame.key.unwrap_or_default(),
+                    frame.value.unwrap_or_default(),
+                )
+            })
     }
 }
 

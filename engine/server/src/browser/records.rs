@@ -17,7 +17,8 @@ use highwater_types::{BrokerId, Offset, TopicIdPartition};
 use super::cursor::Cursor;
 use super::scan::Scan;
 use super::{
-    BrowseError, Browser, RecordPage, RecordQuery, Seek, SingleRecord, Written, check_limit,
+    BrowseError, Browser, DecodedSearch, RecordPage, RecordQuery, Seek, SingleRecord, Written,
+    check_limit,
 };
 
 /// How long a leader may take to report its positions. It is also the longest wait at the leaders,
@@ -42,10 +43,21 @@ impl Browser {
         who: &Identity,
         query: RecordQuery,
     ) -> Result<RecordPage, BrowseError> {
+        self.read_searching(who, query, None).await
+    }
+
+    /// Like [`Browser::read`]. The filter also selects the records for which `decoded` is true.
+    pub async fn read_searching(
+        &self,
+        who: &Identity,
+        query: RecordQuery,
+        decoded: Option<DecodedSearch>,
+    ) -> Result<RecordPage, BrowseError> {
         let (broker, quotas) = (&self.server.broker, &*self.server.quotas);
         let (runtime, resource) = (broker.runtime(), (ResourceType::Topic, &*query.topic));
         self.authorize(who, Operation::Read, resource)?;
         let mut scan = new_scan(&query, &broker.metadata().state(), runtime.wall_ms())?;
+        scan.filter.decoded = decoded;
         let throttle = await_quota((runtime, quotas), QuotaKey::ConsumerByteRate, who);
         let mut throttle = throttle.await?;
         let deadline = runtime.mono() + query.wait;
@@ -224,7 +236,7 @@ fn new_scan(query: &RecordQuery, state: &MetadataState, now_ms: i64) -> Result<S
     Ok(Scan::new(query, Cursor::of(query, &topic, now_ms)?))
 }
 
-fn find_topic(state: &MetadataState, name: &str) -> Result<Arc<Topic>, BrowseError> {
+pub(crate) fn find_topic(state: &MetadataState, name: &str) -> Result<Arc<Topic>, BrowseError> {
     let missing = || BrowseError::NotFound(format!("The topic {name} does not exist."));
     state.topic(name).cloned().ok_or_else(missing)
 }

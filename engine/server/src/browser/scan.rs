@@ -28,7 +28,7 @@ const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// until there are none, and call [`Scan::end_round`].
 pub(super) struct Scan {
     pub(super) cursor: Cursor,
-    filter: Filter,
+    pub(super) filter: Filter,
     limit: usize,
     renderer: RecordRenderer,
     is_tail: bool,

@@ -143,6 +143,25 @@ impl ClusterView {
         })
     }
 
+    /// The ids of the groups with this protocol type that have members, whoever may see them. Returns
+    /// `None` if a coordinator is unavailable.
+    pub fn active_groups<'a>(
+        &'a self,
+        protocol_type: &'a str,
+    ) -> LocalBoxFuture<'a, Option<Vec<String>>> {
+        Box::pin(async move {
+            let found = Request::new(&self.local)
+                .groups(OffsetSelection::None, None)
+                .await;
+            let groups = found.groups.into_iter().map(|(_, group)| group);
+            let active = groups
+                .filter(|group| group.protocol_type == protocol_type && group.member_count > 0);
+            found
+                .is_complete
+                .then(|| active.map(|group| group.id).collect())
+        })
+    }
+
     /// All groups with their lag, ordered by id.
     pub fn groups<'a>(&'a self, who: &'a Identity) -> LocalBoxFuture<'a, GroupList> {
         Box::pin(async move {

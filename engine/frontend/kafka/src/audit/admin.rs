@@ -21,7 +21,11 @@ use crate::KafkaFrontend;
 /// Every other request is recorded, even if it has no rule.
 const READ_ONLY: &[u16] = &[
     admin::AccessQuery::KEY,
+    // The registry records its changes itself.
+    admin::CallRegistry::KEY,
     admin::CheckRecords::KEY,
+    admin::history::PlanHistory::KEY,
+    admin::history::ReadHistory::KEY,
     admin::DescribeBackup::KEY,
     admin::DescribeDisconnect::KEY,
     admin::health::DescribeHealth::KEY,

@@ -57,6 +57,12 @@ impl MqttFrontend {
         self.ctx.settings.allows_replays || who.is_exempt
     }
 
+    pub(super) fn check_may_read_history(&self, who: &Identity) -> Result<(), BrowseError> {
+        let why = "Only a super user may read the history, because mqtt.replay.enable is false.";
+        let denied = || BrowseError::Denied(why.to_owned());
+        self.may_read_history(who).then_some(()).ok_or_else(denied)
+    }
+
     /// Returns the newest `limit` messages of the topic `name` that `who` may receive, newest first,
     /// and whether all partitions were searched.
     ///
@@ -75,11 +81,7 @@ impl MqttFrontend {
                 let why = "Only a topic name has a history. Enter one that has no wildcards and is not under $SYS.";
                 return Err(BrowseError::Invalid(why.to_owned()));
             }
-            if !self.may_read_history(who) {
-                let why =
-                    "Only a super user may read the history, because mqtt.replay.enable is false.";
-                return Err(BrowseError::Denied(why.to_owned()));
-            }
+            self.check_may_read_history(who)?;
             let allows = |topic| {
                 AclSnapshot::new(&self.ctx)
                     .deliver((who, BROWSER_CLIENT_ID), name, topic)

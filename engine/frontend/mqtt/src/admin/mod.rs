@@ -15,6 +15,7 @@ mod message;
 mod metrics;
 mod publish;
 mod published;
+mod replay;
 mod retained_tree;
 mod sessions;
 mod stored_sessions;
@@ -39,6 +40,7 @@ pub use message::{MessageView, MessageViewer, RetainedMessage};
 pub use metrics::{MqttTotals, PublishTotals};
 pub use publish::SingleMessage;
 pub use published::{Coverage, LatestMessage, PublishedChild, PublishedLevel, PublishedNames};
+pub use replay::StoredMessages;
 pub use sessions::{SessionList, SessionView, SubscriptionView};
 
 /// How long a broker may take to respond.
