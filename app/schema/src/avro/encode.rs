@@ -1,0 +1,232 @@
+//! Converts plain JSON, as `decode` writes it, to Avro's binary encoding.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Map, Value};
+
+use super::{AvroSchema, Field, Type, TypeId};
+use crate::work::{Checked, Work, at, brief, mismatch};
+
+impl AvroSchema {
+    pub(crate) fn encode(&self, document: &Value, out: &mut Vec<u8>) -> Result<(), String> {
+        let mut encoding = Encoding {
+            types: &self.types,
+            out,
+            work: Work::default(),
+        };
+        let result = encoding.value(self.root, document, Origin::Document);
+        encoding.work.finish(result)
+    }
+}
+
+/// Appends a zigzag varint.
+pub(crate) fn put_long(number: i64, out: &mut Vec<u8>) {
+    let zigzag = (number << 1 ^ number >> 63).cast_unsigned();
+    prost_reflect::prost::encoding::encode_varint(zigzag, out);
+}
+
+/// Where a value is from, which decides how it spells bytes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// In base64.
+    Document,
+    /// The default of a field, with one character for each byte.
+    Default,
+}
+
+struct Encoding<'a> {
+    types: &'a [Type],
+    out: &'a mut Vec<u8>,
+    work: Work,
+}
+
+impl Encoding<'_> {
+    fn value(&mut self, id: TypeId, value: &Value, origin: Origin) -> Checked {
+        self.work.enter()?;
+        let result = self.put(id, value, origin);
+        self.work.leave();
+        result
+    }
+
+    fn put(&mut self, id: TypeId, value: &Value, origin: Origin) -> Checked {
+        let expected = &self.types[id];
+        match (expected, value) {
+            (Type::Union(branches), _) => self.union(branches, value, origin),
+            (Type::Record(_, fields), Value::Object(object)) => self.record(fields, object, origin),
+            (Type::Array(id), Value::Array(items)) => {
+                self.open_block(items.len());
+                for (index, item) in items.iter().enumerate() {
+                    at(&index, self.value(*id, item, origin))?;
+                }
+                self.out.push(0);
+                Ok(())
+            }
+            (Type::Map(id), Value::Object(entries)) => {
+                self.open_block(entries.len());
+                for (key, entry) in entries {
+                    self.work.spend(key.len() / 16)?;
+                    put_bytes(key.as_bytes(), self.out);
+                    at(key, self.value(*id, entry, origin))?;
+                }
+                self.out.push(0);
+                Ok(())
+            }
+            _ => {
+                // A default can be repeated without any input, so the output counts too.
+                self.work.spend(value.as_str().map_or(0, str::len) / 16)?;
+                put_scalar(expected, value, origin, self.out)
+                    .map_or_else(|| not_a(expected, value), Ok)
+            }
+        }
+    }
+
+    fn open_block(&mut self, count: usize) {
+        if count > 0 {
+            put_long(count as i64, self.out);
+        }
+    }
+
+    fn record(&mut self, fields: &[Field], object: &Map<String, Value>, origin: Origin) -> Checked {
+        let mut used_count = 0;
+        for field in fields {
+            let given = object.get(&field.name);
+            used_count += usize::from(given.is_some());
+            let result = match (given, &field.default) {
+                (Some(value), _) => self.value(field.type_id, value, origin),
+                (None, Some(default)) => self.value(field.type_id, default, Origin::Default),
+                (None, None) => mismatch("the field is missing, and has no default"),
+            };
+            at(&field.name, result)?;
+        }
+        if used_count == object.len() {
+            return Ok(());
+        }
+        self.work.spend(object.len())?;
+        let known = std::collections::BTreeSet::from_iter(fields.iter().map(|field| &field.name));
+        let unknown = object.keys().find(|key| !known.contains(key));
+        let unknown = unknown.expect("a key was not used");
+        at(unknown, mismatch("the schema has no such field"))
+    }
+
+    /// Takes the first branch that fits. Failing that, `{"TYPE": VALUE}` names a branch, as in Avro's
+    /// own JSON encoding.
+    fn union(&mut self, branches: &[TypeId], value: &Value, origin: Origin) -> Checked {
+        let start = self.out.len();
+        let entry = value.as_object().filter(|object| object.len() == 1);
+        let entry = entry.and_then(|object| object.iter().next());
+        let named = entry.and_then(|(name, inner)| {
+            let index = branches
+                .iter()
+                .position(|id| self.types[*id].name() == name)?;
+            Some((index, inner))
+        });
+        // A float would round a number that a double keeps.
+        let is_float = |index: &usize| matches!(self.types[branches[*index]], Type::Float);
+        let others = (0..branches.len()).filter(|index| !is_float(index));
+        let order = Vec::from_iter(others.chain((0..branches.len()).filter(is_float)));
+        let mut failure = None;
+        for (index, value) in order.into_iter().map(|index| (index, value)).chain(named) {
+            put_long(index as i64, self.out);
+            match self.value(branches[index], value, origin) {
+                Ok(()) => return Ok(()),
+                Err(_) if matches!(self.types[branches[index]], Type::Null) => {}
+                failed => failure = Some(failed),
+            }
+            self.out.truncate(start);
+        }
+        failure.unwrap_or_else(|| not_a(&Type::Null, value))
+    }
+}
+
+fn not_a(expected: &Type, value: &Value) -> Checked {
+    let expected = match expected {
+        Type::Bytes(Some(scale))
+        | Type::Fixed {
+            scale: Some(scale), ..
+        } => format!("a decimal with at most {scale} places"),
+        Type::Bytes(None) => "bytes in base64".to_owned(),
+        Type::Fixed { size, .. } => format!("{size} bytes in base64"),
+        other => format!("of the type {}", brief(&other.name())),
+    };
+    mismatch(format!("{} is not {expected}", brief(value)))
+}
+
+/// Returns `None` if `value` is not of the type `expected`.
+fn put_scalar(expected: &Type, value: &Value, origin: Origin, out: &mut Vec<u8>) -> Option<()> {
+    match expected {
+        Type::Null => value.as_null()?,
+        Type::Boolean => out.push(value.as_bool()?.into()),
+        Type::Int => put_long(i32::try_from(value.as_i64()?).ok()?.into(), out),
+        Type::Long => put_long(value.as_i64()?, out),
+        Type::Float => {
+            let number = float(value)?;
+            let narrow =
+                Some(number as f32).filter(|narrow| narrow.is_finite() == number.is_finite());
+            out.extend(narrow?.to_le_bytes());
+        }
+        Type::Double => out.extend(float(value)?.to_le_bytes()),
+        Type::String => put_bytes(value.as_str()?.as_bytes(), out),
+        Type::Enum { symbols, .. } => {
+            put_long(
+                symbols.iter().position(|symbol| value == symbol)? as i64,
+                out,
+            );
+        }
+        Type::Bytes(scale) => put_bytes(&bytes(value, *scale, origin)?, out),
+        Type::Fixed { size, scale, .. } => {
+            let bytes = bytes(value, *scale, origin)?;
+            let padding = size.checked_sub(bytes.len())?;
+            if padding > 0 {
+                // The sign of a decimal is extended.
+                let sign = bytes
+                    .first()
+                    .filter(|_| scale.is_some() && *size <= 1_024)?;
+                out.extend(std::iter::repeat_n(
+                    if *sign < 0x80 { 0 } else { 0xff },
+                    padding,
+                ));
+            }
+            out.extend(bytes);
+        }
+        Type::Array(_) | Type::Map(_) | Type::Union(_) | Type::Record(..) => return None,
+    }
+    Some(())
+}
+
+fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    put_long(bytes.len() as i64, out);
+    out.extend_from_slice(bytes);
+}
+
+fn float(value: &Value) -> Option<f64> {
+    match value.as_str() {
+        Some(text @ ("NaN" | "Infinity" | "-Infinity")) => text.parse().ok(),
+        _ => value.as_f64(),
+    }
+}
+
+fn bytes(value: &Value, scale: Option<u32>, origin: Origin) -> Option<Vec<u8>> {
+    match (origin, scale, value) {
+        (Origin::Default, ..) => (value.as_str()?.chars())
+            .map(|letter| u8::try_from(letter).ok())
+            .collect(),
+        (Origin::Document, None, _) => BASE64_STANDARD.decode(value.as_str()?).ok(),
+        (Origin::Document, Some(scale), Value::String(text)) => decimal(text, scale),
+        // A longer number may have been rounded when it was parsed.
+        (Origin::Document, Some(scale), Value::Number(number)) => {
+            let text = number.to_string();
+            decimal(&text, scale).filter(|_| !number.is_f64() || text.len() <= 16)
+        }
+        (Origin::Document, Some(_), _) => None,
+    }
+}
+
+/// The shortest two's complement of the unscaled value.
+fn decimal(text: &str, scale: u32) -> Option<Vec<u8>> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let (fraction, scale) = (fraction.trim_end_matches('0'), scale as usize);
+    let has_digits = whole.ends_with(|last: char| last.is_ascii_digit());
+    (has_digits && fraction.len() <= scale).then_some(())?;
+    let unscaled: i128 = format!("{whole}{fraction:0<scale$}").parse().ok()?;
+    let sign_bits = unscaled.leading_zeros().max(unscaled.leading_ones());
+    Some(unscaled.to_be_bytes()[(sign_bits as usize - 1) / 8..].to_vec())
+}

@@ -1,0 +1,155 @@
+//! Whether one Avro schema can read the data of another. Source: the specification, "Schema Resolution".
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{AvroSchema, Field, Name, Type, TypeId};
+use crate::work::{Assumptions, Checked, Work, at, brief, mismatch};
+
+impl AvroSchema {
+    pub(crate) fn can_read(&self, writer: &Self) -> Result<(), String> {
+        let mut resolution = Resolution {
+            reader: &self.types,
+            writer: &writer.types,
+            assumed: Assumptions::new(),
+            work: Work::default(),
+        };
+        let result = resolution.check(self.root, writer.root);
+        resolution.work.finish(result)
+    }
+}
+
+struct Resolution<'a> {
+    reader: &'a [Type],
+    writer: &'a [Type],
+    assumed: Assumptions<(TypeId, TypeId)>,
+    work: Work,
+}
+
+impl Resolution<'_> {
+    fn check(&mut self, reader: TypeId, writer: TypeId) -> Checked {
+        self.work.enter()?;
+        let result = match self.assumed.assume((reader, writer)) {
+            Some(mark) => {
+                (self.compare(reader, writer)).inspect_err(|_| self.assumed.retract(mark))
+            }
+            None => Ok(()),
+        };
+        self.work.leave();
+        result
+    }
+
+    fn compare(&mut self, reader_id: TypeId, writer_id: TypeId) -> Checked {
+        let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
+        match (reader, writer) {
+            (_, Type::Union(branches)) => {
+                (branches.iter()).try_for_each(|branch| self.check(reader_id, *branch))
+            }
+            (Type::Union(branches), _) => self.any_branch(branches, writer_id),
+            _ if !self.matches(reader, writer)? => mismatch(format!(
+                "the reader has the type {}, and the writer {}",
+                brief(&reader.name()),
+                brief(&writer.name())
+            )),
+            (Type::Array(reader), Type::Array(writer)) | (Type::Map(reader), Type::Map(writer)) => {
+                self.check(*reader, *writer)
+            }
+            (Type::Record(_, reader), Type::Record(_, writer)) => self.fields(reader, writer),
+            (
+                Type::Enum {
+                    symbols: known,
+                    has_default: false,
+                    ..
+                },
+                Type::Enum { symbols, .. },
+            ) => {
+                self.work.spend(known.len() + symbols.len())?;
+                let known = BTreeSet::from_iter(known);
+                match symbols.iter().find(|symbol| !known.contains(symbol)) {
+                    Some(symbol) => mismatch(format!(
+                        "the reader's enum lacks the symbol {}, and has no default",
+                        brief(symbol)
+                    )),
+                    None => Ok(()),
+                }
+            }
+            (Type::Fixed { size, .. }, Type::Fixed { size: written, .. }) if size != written => {
+                mismatch(format!(
+                    "the reader has the size {size}, and the writer {written}"
+                ))
+            }
+            _ => match (scale_of(reader), scale_of(writer)) {
+                (Some(scale), Some(written)) if scale != written => mismatch(format!(
+                    "the reader's decimal has the scale {scale}, and the writer's {written}"
+                )),
+                _ => Ok(()),
+            },
+        }
+    }
+
+    fn any_branch(&mut self, branches: &[TypeId], writer_id: TypeId) -> Checked {
+        let (writer, mut failure) = (&self.writer[writer_id], None);
+        for branch in branches {
+            if self.matches(&self.reader[*branch], writer)? {
+                match self.check(*branch, writer_id) {
+                    Ok(()) => return Ok(()),
+                    failed => failure = Some(failed),
+                }
+            }
+        }
+        failure.unwrap_or_else(|| {
+            let name = brief(&writer.name());
+            mismatch(format!("the reader's union lacks the writer's type {name}"))
+        })
+    }
+
+    /// Whether the kinds and the names match, whatever the types contain.
+    fn matches(&mut self, reader: &Type, writer: &Type) -> Checked<bool> {
+        self.work.spend(1)?;
+        Ok(match (reader, writer) {
+            (Type::Record(reader, _), Type::Record(writer, _))
+            | (Type::Enum { name: reader, .. }, Type::Enum { name: writer, .. })
+            | (Type::Fixed { name: reader, .. }, Type::Fixed { name: writer, .. }) => {
+                self.work.spend(reader.aliases.len())?;
+                names_match(reader, writer)
+            }
+            (Type::Long, Type::Int)
+            | (Type::Float, Type::Int | Type::Long)
+            | (Type::Double, Type::Int | Type::Long | Type::Float)
+            | (Type::String, Type::Bytes(_))
+            | (Type::Bytes(_), Type::String) => true,
+            _ => std::mem::discriminant(reader) == std::mem::discriminant(writer),
+        })
+    }
+
+    fn fields(&mut self, reader: &[Field], writer: &[Field]) -> Checked {
+        self.work.spend(writer.len())?;
+        let written = BTreeMap::from_iter(writer.iter().map(|field| (&field.name, field.type_id)));
+        for field in reader {
+            self.work.spend(1 + field.aliases.len())?;
+            let mut names = std::iter::once(&field.name).chain(&field.aliases);
+            let result = match names.find_map(|name| written.get(name)) {
+                Some(written) => self.check(field.type_id, *written),
+                None if field.default.is_some() => Ok(()),
+                None => {
+                    mismatch("the writer lacks the field, and the reader has no default for it")
+                }
+            };
+            at(&field.name, result)?;
+        }
+        Ok(())
+    }
+}
+
+fn names_match(reader: &Name, writer: &Name) -> bool {
+    let (namespace, name) = reader.parts();
+    let is_alias =
+        |alias: &String| *alias == writer.full || (namespace, &**alias) == writer.parts();
+    name == writer.parts().1 || reader.aliases.iter().any(is_alias)
+}
+
+fn scale_of(of: &Type) -> Option<u32> {
+    match of {
+        Type::Bytes(scale) | Type::Fixed { scale, .. } => *scale,
+        _ => None,
+    }
+}

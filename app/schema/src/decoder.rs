@@ -1,0 +1,158 @@
+//! Decodes the keys and values that say which schema they have: by a schema id, or by a Sparkplug name.
+
+use std::collections::BTreeMap;
+
+use crate::encoder::MAGIC;
+use crate::limits::CLOSURE_BYTES_MAX;
+use crate::sparkplug::{Births, Name};
+use crate::{Lookup, LookupError, Schema, lookup};
+
+/// What a cached result counts for, besides the text of its schema.
+const ENTRY_BYTES: usize = 256;
+
+/// The header in which newer serializers put the GUID of the value's schema.
+const GUID_HEADER: &[u8] = b"__value_schema_id";
+
+/// The result of decoding a key or a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Decoded {
+    /// It names no schema.
+    Plain,
+    /// It is decoded.
+    Json {
+        /// The JSON, on one line.
+        text: String,
+        /// `Avro`, `Protobuf`, `JSON Schema` or `Sparkplug B`.
+        format: &'static str,
+        /// The id of its schema; `None` for Sparkplug.
+        schema_id: Option<u32>,
+    },
+    /// It seems to name a schema, but is not decoded for the reason in this clause.
+    Failed(String),
+}
+
+/// A value with what else decides how it is decoded.
+#[derive(Clone, Copy, Debug)]
+pub struct Message<'a> {
+    /// The MQTT topic name, or the key of a Kafka record.
+    pub name: &'a [u8],
+    /// The timestamp, in ms since 1970.
+    pub time_ms: i64,
+    /// Whether a header is one for which [`Decoder::is_guid_header`] holds.
+    pub has_guid: bool,
+    /// The value.
+    pub value: &'a [u8],
+}
+
+/// Decodes the records of one reader, in their order. It caches schemas and birth messages.
+#[derive(Default)]
+pub struct Decoder {
+    schemas: BTreeMap<u32, Result<Schema, String>>,
+    /// The size of `schemas`, by their texts.
+    len: usize,
+    births: Births,
+}
+
+impl Decoder {
+    /// Whether a header with this key names the schema of the value.
+    #[must_use]
+    pub fn is_guid_header(key: &[u8]) -> bool {
+        key == GUID_HEADER
+    }
+
+    /// False if the result for `value`, with the key or MQTT topic `name`, cannot be JSON.
+    #[must_use]
+    pub fn may_decode(name: &[u8], value: &[u8]) -> bool {
+        schema_id(value).is_some() || Name::parse(name).is_some()
+    }
+
+    /// Decodes a value.
+    ///
+    /// # Errors
+    /// Why the cluster cannot provide a schema or a birth message now.
+    pub fn value(
+        &mut self,
+        lookup: &mut dyn Lookup,
+        message: Message<'_>,
+    ) -> Result<Decoded, String> {
+        if message.has_guid {
+            let why = "a header names its schema by a GUID, which is not supported";
+            return Ok(Decoded::Failed(why.to_owned()));
+        }
+        // An empty payload deletes a retained message.
+        let Some(name) = Name::parse(message.name).filter(|_| !message.value.is_empty()) else {
+            return self.key(lookup, message.value);
+        };
+        match self.births.decode(lookup, name, message) {
+            Ok(text) => Ok(Decoded::Json {
+                text,
+                format: "Sparkplug B",
+                schema_id: None,
+            }),
+            Err(LookupError::Unusable(why)) => {
+                Ok(Decoded::Failed(format!("it is not Sparkplug B: {why}")))
+            }
+            Err(LookupError::Unavailable(why)) => Err(why),
+        }
+    }
+
+    /// Decodes a key, which only a schema id can describe.
+    ///
+    /// # Errors
+    /// Why the registry cannot provide the schema now.
+    pub fn key(&mut self, lookup: &mut dyn Lookup, bytes: &[u8]) -> Result<Decoded, String> {
+        let Some((id, body)) = schema_id(bytes) else {
+            return Ok(Decoded::Plain);
+        };
+        if !self.schemas.contains_key(&id) {
+            self.load(lookup, id)?;
+        }
+        Ok(match &self.schemas[&id] {
+            Ok(schema) => match schema.decode(body) {
+                Ok(text) => Decoded::Json {
+                    text,
+                    format: schema.format().name(),
+                    schema_id: Some(id),
+                },
+                Err(why) => Decoded::Failed(format!("it is no record of schema {id}: {why}")),
+            },
+            Err(why) => Decoded::Failed(format!("schema {id} is not available: {why}")),
+        })
+    }
+
+    /// Makes the decoder ask again for the schemas that were missing or denied. A reader that waits
+    /// for new records calls it, because a link may bring a schema after its first record.
+    pub fn forget_failures(&mut self) {
+        let count = self.schemas.len();
+        self.schemas.retain(|_, schema| schema.is_ok());
+        self.len -= (count - self.schemas.len()) * ENTRY_BYTES;
+    }
+
+    /// Forgets the birth messages after `time_ms`. A reader that skips records passes them newest first,
+    /// and calls this before each.
+    pub fn rewind_to(&mut self, time_ms: i64) {
+        self.births.rewind_to(time_ms);
+    }
+
+    fn load(&mut self, lookup: &mut dyn Lookup, id: u32) -> Result<(), String> {
+        let definition = lookup::get(lookup, &format!("/schemas/ids/{id}"));
+        let schema = match definition.and_then(|definition| lookup::parse(lookup, &definition)) {
+            Ok(schema) => Ok(schema),
+            Err(LookupError::Unusable(why)) => Err(why),
+            Err(LookupError::Unavailable(why)) => return Err(why),
+        };
+        let len = ENTRY_BYTES + schema.as_ref().map_or(0, Schema::source_len);
+        if self.len + len > CLOSURE_BYTES_MAX {
+            (self.schemas, self.len) = (BTreeMap::new(), 0);
+        }
+        self.len += len;
+        self.schemas.insert(id, schema);
+        Ok(())
+    }
+}
+
+/// The schema id at the start of `bytes`, and the rest.
+fn schema_id(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let (id, body) = bytes.strip_prefix(&[MAGIC])?.split_first_chunk()?;
+    Some((u32::from_be_bytes(*id), body))
+}

@@ -1,0 +1,237 @@
+//! Checks a document against a JSON Schema. `format` is an annotation, as the specification has it.
+
+use std::collections::BTreeSet;
+
+use regex_lite::RegexBuilder;
+use serde_json::{Map, Value};
+
+use super::types::{self, BOUNDS, Types};
+use super::{JsonSchema, Node, NodeId};
+use crate::work::{Checked, Work, at, brief, mismatch};
+
+/// The keywords whose meaning depends on other subschemas.
+pub(super) const CONTEXTUAL: [&str; 4] = [
+    "$dynamicRef",
+    "$recursiveRef",
+    "unevaluatedItems",
+    "unevaluatedProperties",
+];
+
+/// The size of a compiled pattern, in bytes.
+const PATTERN_BYTES_MAX: usize = 64 << 10;
+
+impl JsonSchema {
+    pub(crate) fn validate(&self, document: &Value) -> Result<(), String> {
+        let work = &mut Work::default();
+        let result = Validation {
+            nodes: &self.nodes,
+            work,
+        }
+        .check(self.root, document);
+        work.finish(result)
+    }
+}
+
+impl Node {
+    pub(super) fn types(&self) -> Types {
+        let types = self.value("type").and_then(Value::as_u64);
+        types.map_or(types::ALL, |types| types as Types)
+    }
+
+    /// The subschemas for the property `name`.
+    pub(super) fn property(&self, name: &str, work: &mut Work) -> Checked<Vec<NodeId>> {
+        let mut ids = Vec::from_iter(self.named("properties").get(name).copied());
+        for (pattern, id) in self.named("patternProperties") {
+            if matches(pattern, name, work)? {
+                ids.push(*id);
+            }
+        }
+        if ids.is_empty() {
+            ids.extend(self.one("additionalProperties"));
+        }
+        Ok(ids)
+    }
+}
+
+fn matches(pattern: &str, text: &str, work: &mut Work) -> Checked<bool> {
+    work.spend(16 + pattern.len() + text.len())?;
+    match RegexBuilder::new(pattern)
+        .size_limit(PATTERN_BYTES_MAX)
+        .build()
+    {
+        Ok(regex) => Ok(regex.is_match(text)),
+        Err(error) => {
+            work.give_up(|| format!("the pattern {} is not supported: {error}", brief(&pattern)))
+        }
+    }
+}
+
+/// [`types::canonical`], at the cost of its length.
+pub(super) fn canonical(value: &Value, work: &mut Work) -> Checked<String> {
+    let text = types::canonical(value);
+    work.spend(1 + text.len() / 16).map(|()| text)
+}
+
+pub(super) struct Validation<'a> {
+    pub(super) nodes: &'a [Node],
+    pub(super) work: &'a mut Work,
+}
+
+impl Validation<'_> {
+    pub(super) fn check(&mut self, id: NodeId, value: &Value) -> Checked {
+        self.work.enter()?;
+        let node = &self.nodes[id];
+        let result = (self.scalar(node, value))
+            .and_then(|()| self.combinators(node, value))
+            .and_then(|()| match value {
+                Value::Array(items) => self.array(node, items),
+                Value::Object(object) => self.object(node, object, value),
+                _ => Ok(()),
+            });
+        self.work.leave();
+        result
+    }
+
+    fn scalar(&mut self, node: &Node, value: &Value) -> Checked {
+        let violates = |keyword: &str| mismatch(format!("{} violates \"{keyword}\"", brief(value)));
+        if let Some(keyword) = CONTEXTUAL
+            .iter()
+            .find(|keyword| node.keywords.contains_key(*keyword))
+        {
+            return self
+                .work
+                .give_up(|| format!("\"{keyword}\" cannot be checked"));
+        }
+        match node.types() {
+            0 => return mismatch("the schema allows no value"),
+            types if types & types::of(value) == 0 => return violates("type"),
+            _ => {}
+        }
+        for keyword in ["enum", "const"] {
+            if node.value(keyword).is_some() && !self.is_among(value, node.values(keyword))? {
+                return violates(keyword);
+            }
+        }
+        for bound in BOUNDS
+            .iter()
+            .filter(|bound| bound.types & types::of(value) != 0)
+        {
+            let Some(limit) = node.value(bound.keyword) else {
+                continue;
+            };
+            self.work.spend(value.as_str().map_or(0, str::len) / 256)?;
+            let size = match value {
+                Value::String(text) => text.chars().count().into(),
+                Value::Array(items) => items.len().into(),
+                Value::Object(object) => object.len().into(),
+                number => number.clone(),
+            };
+            if !bound.admits(&size, limit) {
+                return violates(bound.keyword);
+            }
+        }
+        match (
+            value,
+            node.value("multipleOf"),
+            node.value("pattern").and_then(Value::as_str),
+        ) {
+            (Value::Number(_), Some(factor), _) if !types::is_multiple(value, factor) => {
+                violates("multipleOf")
+            }
+            (Value::String(text), _, Some(pattern)) if !matches(pattern, text, self.work)? => {
+                violates("pattern")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_among(&mut self, value: &Value, allowed: &[Value]) -> Checked<bool> {
+        if value.is_string() {
+            self.work.spend(allowed.len() / 64)?;
+            return Ok(allowed.contains(value));
+        }
+        let text = canonical(value, self.work)?;
+        for other in allowed {
+            if canonical(other, self.work)? == text {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn combinators(&mut self, node: &Node, value: &Value) -> Checked {
+        node.parts().try_for_each(|part| self.check(part, value))?;
+        for (keyword, count_max) in [("anyOf", usize::MAX), ("oneOf", 1)] {
+            let branches = node.list(keyword);
+            let count = branches
+                .iter()
+                .filter(|id| self.check(**id, value).is_ok())
+                .count();
+            if !branches.is_empty() && !(1..=count_max).contains(&count) {
+                return mismatch(format!(
+                    "{} fits {count} branches of \"{keyword}\"",
+                    brief(value)
+                ));
+            }
+        }
+        if node
+            .one("not")
+            .is_some_and(|id| self.check(id, value).is_ok())
+        {
+            return mismatch(format!("{} violates \"not\"", brief(value)));
+        }
+        let holds = node.one("if").map(|id| self.check(id, value).is_ok());
+        let consequence = holds.and_then(|holds| node.one(if holds { "then" } else { "else" }));
+        consequence.map_or(Ok(()), |id| self.check(id, value))
+    }
+
+    fn array(&mut self, node: &Node, items: &[Value]) -> Checked {
+        let mut seen = BTreeSet::new();
+        let is_unique = node.value("uniqueItems") == Some(&Value::Bool(true));
+        for (index, item) in items.iter().enumerate() {
+            at(&index, self.check(node.item(index), item))?;
+            if is_unique && !seen.insert(canonical(item, self.work)?) {
+                return at(&index, mismatch("the item violates \"uniqueItems\""));
+            }
+        }
+        let Some(wanted) = node.one("contains") else {
+            return Ok(());
+        };
+        let count = items
+            .iter()
+            .filter(|item| self.check(wanted, item).is_ok())
+            .count();
+        let limit = |keyword| node.value(keyword).and_then(Value::as_f64);
+        let counts = limit("minContains").unwrap_or(1.0)..=limit("maxContains").unwrap_or(f64::MAX);
+        if !counts.contains(&(count as f64)) {
+            return mismatch(format!("{count} items fit \"contains\""));
+        }
+        Ok(())
+    }
+
+    fn object(&mut self, node: &Node, object: &Map<String, Value>, whole: &Value) -> Checked {
+        let mut required = Vec::from_iter(node.values("required"));
+        for (name, value) in object {
+            self.work.spend(1)?;
+            for id in node.property(name, self.work)? {
+                at(name, self.check(id, value))?;
+            }
+            if let Some(id) = node.one("propertyNames") {
+                self.check(id, &name.as_str().into())?;
+            }
+            if let Some(id) = node.named("dependentSchemas").get(name) {
+                self.check(*id, whole)?;
+            }
+            let dependent = node
+                .value("dependentRequired")
+                .and_then(|lists| lists[name].as_array());
+            required.extend(dependent.into_iter().flatten());
+        }
+        self.work.spend(required.len())?;
+        let mut names = required.into_iter().filter_map(Value::as_str);
+        let missing = names.find(|name| !object.contains_key(*name));
+        missing.map_or(Ok(()), |name| {
+            at(&name, mismatch("the required property is missing"))
+        })
+    }
+}

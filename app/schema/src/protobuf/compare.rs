@@ -1,0 +1,157 @@
+//! Whether one Protobuf schema can read the records of another. Source: the Protobuf language guide,
+//! "Updating A Message Type".
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+
+use super::ProtobufSchema;
+use crate::work::{Checked, Work, at, brief, mismatch};
+
+impl ProtobufSchema {
+    pub(crate) fn can_read(&self, writer: &Self) -> Result<(), String> {
+        let mut work = Work::default();
+        let result = compare(self, writer, &mut work);
+        work.finish(result)
+    }
+}
+
+/// Compares the messages of the writer's file, and the imported ones that they use.
+fn compare(reader: &ProtobufSchema, writer: &ProtobufSchema, work: &mut Work) -> Checked {
+    let (package, written) = (reader.file.package_name(), writer.file.package_name());
+    if package != written {
+        let (package, written) = (brief(&package), brief(&written));
+        return mismatch(format!(
+            "the reader has the package \"{package}\", and the writer \"{written}\""
+        ));
+    }
+    let (mut declared, mut pairs) = (Vec::from_iter(writer.file.messages()), Vec::new());
+    while let Some(written) = declared.pop() {
+        declared.extend(
+            written
+                .child_messages()
+                .filter(|child| !child.is_map_entry()),
+        );
+        match reader
+            .file
+            .parent_pool()
+            .get_message_by_name(written.full_name())
+        {
+            Some(message) => pairs.push((message, written)),
+            None => {
+                return at(
+                    &written.full_name(),
+                    mismatch("the reader lacks the message"),
+                );
+            }
+        }
+    }
+    let mut seen = BTreeSet::new();
+    while let Some((message, written)) = pairs.pop() {
+        work.spend(1 + message.fields().len() + written.fields().len())?;
+        if seen.insert([&message, &written].map(|side| side.full_name().to_owned())) {
+            at(
+                &written.full_name(),
+                messages(&message, &written, &mut pairs),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+type Pairs = Vec<(MessageDescriptor, MessageDescriptor)>;
+
+/// Adds the types of the message fields to `pairs`.
+fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, pairs: &mut Pairs) -> Checked {
+    for written in writer.fields() {
+        let result = match reader.get_field(written.number()) {
+            Some(field) => fields(&field, &written, pairs),
+            None if is_required(&written) => mismatch("the reader lacks the required field"),
+            None if oneof_of(&written).is_some() => {
+                mismatch("the reader lacks the field of a oneof")
+            }
+            None => Ok(()),
+        };
+        at(&written.name(), result)?;
+    }
+    // For each oneof of the reader, a field that it shares with the writer.
+    let mut first_of = BTreeMap::new();
+    for field in reader.fields() {
+        match (writer.get_field(field.number()), oneof_of(&field)) {
+            (None, _) if is_required(&field) => {
+                return at(
+                    &field.name(),
+                    mismatch("the writer lacks the required field"),
+                );
+            }
+            (Some(written), Some(oneof)) => {
+                let first: &FieldDescriptor = first_of.entry(oneof).or_insert(written.clone());
+                let are_exclusive =
+                    oneof_of(first).is_some() && oneof_of(first) == oneof_of(&written);
+                if *first != written && !are_exclusive {
+                    let other = brief(&first.name());
+                    let why = format!(
+                        "the reader has it in a oneof with {other}, but the writer can set both"
+                    );
+                    return at(&field.name(), mismatch(why));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn fields(reader: &FieldDescriptor, writer: &FieldDescriptor, pairs: &mut Pairs) -> Checked {
+    let (encoding, written) = (encoding_of(reader), encoding_of(writer));
+    if encoding != written {
+        let (encoding, written) = (brief(&encoding), brief(&written));
+        return mismatch(format!(
+            "the reader has {encoding}, and the writer {written}"
+        ));
+    }
+    if is_required(reader) != is_required(writer) {
+        return mismatch("the field is required in only one of the schemas");
+    }
+    match (reader.kind(), writer.kind()) {
+        (Kind::Message(message), Kind::Message(written)) => pairs.push((message, written)),
+        (Kind::String | Kind::Bytes, _) => {}
+        // Repeated numbers may be packed, which a single field does not read.
+        _ if reader.is_list() != writer.is_list() => {
+            return mismatch("the numeric field is repeated in only one of the schemas");
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Equal for the types that can replace each other.
+fn encoding_of(field: &FieldDescriptor) -> String {
+    let scalar = match field.kind() {
+        Kind::Message(_) if field.is_map() => "a map",
+        Kind::Message(group) if field.is_group() => {
+            return format!("the group {}", group.full_name());
+        }
+        Kind::Message(message) => return format!("the message {}", message.full_name()),
+        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => {
+            "an int, uint, bool or enum"
+        }
+        Kind::Sint32 | Kind::Sint64 => "a sint",
+        Kind::Fixed32 | Kind::Sfixed32 => "a fixed32 or sfixed32",
+        Kind::Fixed64 | Kind::Sfixed64 => "a fixed64 or sfixed64",
+        Kind::Float => "a float",
+        Kind::Double => "a double",
+        Kind::String | Kind::Bytes => "a string or bytes",
+    };
+    scalar.to_owned()
+}
+
+fn is_required(field: &FieldDescriptor) -> bool {
+    field.cardinality() == Cardinality::Required
+}
+
+/// The index of the oneof of `field`, unless that only stands for proto3's `optional`.
+fn oneof_of(field: &FieldDescriptor) -> Option<i32> {
+    let proto = field.field_descriptor_proto();
+    proto.oneof_index.filter(|_| !proto.proto3_optional())
+}
