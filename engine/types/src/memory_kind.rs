@@ -81,6 +81,7 @@ kinds! {
         MqttSharedGroups "mqtt_shared_group_bytes" "MQTT shared subscriptions",
         MqttRetained "mqtt_retained_name_bytes" "Names of retained MQTT messages",
         MqttQueueIndex "mqtt_queue_index_bytes" "Index of the unread MQTT messages beyond retention",
+        Schemas "schema_bytes" "Registered schemas",
     }
     Buffers {
         ConnectionInput "connection_input_bytes" "Logins and TLS records in progress",
