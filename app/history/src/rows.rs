@@ -1,0 +1,486 @@
+//! Writes the records of a query as CSV or as JSON lines.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use highwater_protocol_admin::history::{HistorySource, Refusal};
+use highwater_record::Headers;
+use highwater_schema::Decoded;
+use serde::{Deserialize, Serialize};
+
+use crate::fields::{Members, WHOLE};
+use crate::messages::Found;
+use crate::{HistoryError, Reader};
+
+/// The number of fields of an export, and the size of the path of each.
+const FIELDS_MAX: usize = 100;
+const PATH_BYTES_MAX: usize = 512;
+
+/// Rows are written this many bytes at a time.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// In CSV, what follows this is base64.
+const BASE64_PREFIX: &str = "base64:";
+
+/// The syntax of the rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RowFormat {
+    /// RFC 4180, with a header.
+    Csv,
+    /// One JSON object on each line.
+    Jsonl,
+}
+
+/// What an export has written.
+#[derive(Debug, Default)]
+pub struct Summary {
+    /// The number of records.
+    pub count: u64,
+    /// How many of them are not decoded.
+    pub undecoded_count: u64,
+    /// The reason for the first of those.
+    pub first_failure: Option<String>,
+}
+
+/// The columns and the syntax of an export.
+pub struct Export {
+    format: RowFormat,
+    is_mqtt: bool,
+    /// Each path with the name of its column.
+    fields: Vec<(String, String)>,
+    out: Vec<u8>,
+    /// The last second that was written, and its text.
+    second: (i64, String),
+}
+
+/// The content of one cell.
+enum Cell<'a> {
+    Null,
+    Json(&'a str),
+    Bytes(&'a [u8]),
+}
+
+impl Export {
+    /// With `fields`, each is a column in place of the whole value.
+    ///
+    /// # Errors
+    /// [`Refusal::Invalid`].
+    pub fn new(
+        format: RowFormat,
+        source: &HistorySource,
+        fields: &[String],
+    ) -> Result<Self, Refusal> {
+        let is_valid = |path: &String| (1..=PATH_BYTES_MAX).contains(&path.len());
+        if fields.len() > FIELDS_MAX
+            || !fields.iter().all(is_valid)
+            || BTreeSet::from_iter(fields).len() < fields.len()
+        {
+            return Err(Refusal::Invalid(format!(
+                "Give at most {FIELDS_MAX} different fields, each of 1 to {PATH_BYTES_MAX} bytes."
+            )));
+        }
+        let mut export = Self {
+            format,
+            is_mqtt: matches!(source, HistorySource::Mqtt(_)),
+            fields: Vec::new(),
+            out: Vec::with_capacity(2 * CHUNK_BYTES),
+            second: (i64::MIN, String::new()),
+        };
+        let (fixed, whole) = export.names();
+        for path in fields {
+            let is_taken = fixed
+                .iter()
+                .chain(&["error"])
+                .any(|name| path.eq_ignore_ascii_case(name));
+            export.fields.push((
+                path.clone(),
+                if is_taken {
+                    format!("{whole}.{path}")
+                } else {
+                    path.clone()
+                },
+            ));
+        }
+        Ok(export)
+    }
+
+    /// The first columns, and that of the whole value.
+    fn names(&self) -> (&'static [&'static str], &'static str) {
+        if self.is_mqtt {
+            (&["time", "topic"], "payload")
+        } else {
+            (&["time", "partition", "offset", "key"], "value")
+        }
+    }
+
+    /// Writes all records of `reader` to `out`. Nothing is written before all partitions were searched.
+    ///
+    /// # Errors
+    /// [`HistoryError`]. If rows were written, a last line follows on which a parser of the format fails.
+    pub fn run(mut self, reader: Reader<'_>, out: &mut dyn Write) -> Result<Summary, HistoryError> {
+        if self.format == RowFormat::Csv {
+            self.put_header();
+        }
+        let (mut summary, mut has_written) = (Summary::default(), false);
+        let result = reader.read(&mut |found| {
+            let failure = found.failure();
+            self.put_row(found, failure.as_deref());
+            summary.count += 1;
+            summary.undecoded_count += u64::from(failure.is_some());
+            summary.first_failure = summary.first_failure.take().or(failure);
+            if self.out.len() >= CHUNK_BYTES {
+                has_written = true;
+                out.write_all(&self.out)?;
+                self.out.clear();
+            }
+            Ok(())
+        });
+        match result {
+            Ok(()) => out
+                .write_all(&self.out)
+                .and_then(|()| out.flush())
+                .map(|()| summary)
+                .map_err(Into::into),
+            Err(error) => {
+                if has_written && !matches!(error, HistoryError::Output(_)) {
+                    // The quote is never closed.
+                    let _ = writeln!(
+                        out,
+                        "\"INCOMPLETE: {}",
+                        error.to_string().replace(['"', '\n'], " ")
+                    );
+                }
+                Err(error)
+            }
+        }
+    }
+
+    fn put_header(&mut self) {
+        let (fixed, whole) = self.names();
+        let columns = Vec::from_iter(self.fields.iter().map(|(_, column)| column.as_str()));
+        let columns = if columns.is_empty() {
+            vec![whole]
+        } else {
+            columns
+        };
+        for name in fixed.iter().chain(&columns).chain(&["error"]) {
+            put_csv(&mut self.out, &Cell::Bytes(name.as_bytes()));
+            self.out.push(b',');
+        }
+        self.end_row();
+    }
+
+    fn put_row(&mut self, found: &Found<'_>, failure: Option<&str>) {
+        let (entry, format) = (&found.entry, self.format);
+        if format == RowFormat::Jsonl {
+            self.out.push(b'{');
+        }
+        self.put_time(entry.timestamp);
+        let (fixed, whole) = self.names();
+        let out = &mut self.out;
+        if !self.is_mqtt {
+            for (name, number) in [
+                ("partition", found.partition.into()),
+                ("offset", entry.offset.0),
+            ] {
+                put_name(out, format, name, "");
+                put_serialized(out, &number);
+                out.push(b',');
+            }
+        }
+        let key = match &found.key {
+            Decoded::Json { text, .. } => Cell::Json(text),
+            Decoded::Plain | Decoded::Failed(_) => entry.name.map_or(Cell::Null, Cell::Bytes),
+        };
+        put(out, format, fixed[fixed.len() - 1], &key);
+        let raw = || entry.value.map_or(Cell::Null, Cell::Bytes);
+        if self.fields.is_empty() {
+            // In CSV, text is the same whether or not it is JSON, unless it begins like a formula or a string.
+            let is_same = format == RowFormat::Csv
+                && found.value == Decoded::Plain
+                && entry.value.is_some_and(|bytes| bytes.starts_with(b"{"));
+            put(
+                out,
+                format,
+                whole,
+                &if is_same {
+                    raw()
+                } else {
+                    found.json().map_or_else(raw, Cell::Json)
+                },
+            );
+            if format == RowFormat::Jsonl && !entry.headers.is_empty() {
+                put_headers(
+                    out,
+                    if self.is_mqtt {
+                        "user_properties"
+                    } else {
+                        "headers"
+                    },
+                    entry.headers,
+                );
+            }
+        } else {
+            let json = found.json();
+            let members = Members::of(json.unwrap_or_default());
+            for (path, column) in &self.fields {
+                let is_whole = path == WHOLE
+                    && failure.is_none()
+                    && !json.is_some_and(|json| json.starts_with('{'));
+                let cell = if is_whole {
+                    json.map_or_else(raw, Cell::Json)
+                } else {
+                    members.get(path).map_or(Cell::Null, Cell::Json)
+                };
+                put(out, format, column, &cell);
+            }
+        }
+        if format == RowFormat::Csv || failure.is_some() {
+            put(
+                out,
+                format,
+                "error",
+                &failure.map_or(Cell::Null, |why| Cell::Bytes(why.as_bytes())),
+            );
+        }
+        self.end_row();
+    }
+
+    fn end_row(&mut self) {
+        self.out.pop();
+        self.out.extend_from_slice(match self.format {
+            RowFormat::Csv => b"\r\n",
+            RowFormat::Jsonl => b"}\n",
+        });
+    }
+
+    /// A record without a timestamp, or with one beyond the year 9999, has no time.
+    fn put_time(&mut self, ms: i64) {
+        let (second, rest) = (ms.div_euclid(1_000), ms.rem_euclid(1_000));
+        if second != self.second.0 {
+            let time = jiff::Timestamp::from_second(second)
+                .ok()
+                .filter(|_| ms >= 0);
+            self.second = (
+                second,
+                time.map_or(String::new(), |time| time.to_string().replace('Z', ".")),
+            );
+        }
+        if self.second.1.is_empty() {
+            return put(&mut self.out, self.format, "time", &Cell::Null);
+        }
+        let quote: &[u8] = if self.format == RowFormat::Jsonl {
+            b"\""
+        } else {
+            b""
+        };
+        put_name(&mut self.out, self.format, "time", "");
+        let digits = [rest / 100, rest / 10 % 10, rest % 10].map(|digit| b'0' + digit as u8);
+        for part in [quote, self.second.1.as_bytes(), &digits, b"Z", quote, b","] {
+            self.out.extend_from_slice(part);
+        }
+    }
+}
+
+/// Appends a cell and a comma.
+fn put(out: &mut Vec<u8>, format: RowFormat, name: &str, cell: &Cell<'_>) {
+    match (format, cell) {
+        (RowFormat::Csv, _) => put_csv(out, cell),
+        (RowFormat::Jsonl, Cell::Null) => {
+            put_name(out, format, name, "");
+            out.extend_from_slice(b"null");
+        }
+        (RowFormat::Jsonl, Cell::Json(json)) => {
+            put_name(out, format, name, "");
+            let start = out.len();
+            out.extend_from_slice(json.as_bytes());
+            // A line break cannot be inside a string.
+            for at in memchr::memchr2_iter(b'\n', b'\r', json.as_bytes()) {
+                out[start + at] = b' ';
+            }
+        }
+        (RowFormat::Jsonl, Cell::Bytes(bytes)) => {
+            let text = as_text(bytes);
+            put_name(
+                out,
+                format,
+                name,
+                if text.is_some() { "" } else { "_base64" },
+            );
+            put_serialized(
+                out,
+                &text.map_or_else(|| Cow::Owned(BASE64_STANDARD.encode(bytes)), Cow::Borrowed),
+            );
+        }
+    }
+    out.push(b',');
+}
+
+fn put_name(out: &mut Vec<u8>, format: RowFormat, name: &str, suffix: &str) {
+    if format == RowFormat::Jsonl {
+        put_serialized(out, name);
+        out.pop();
+        out.extend_from_slice(suffix.as_bytes());
+        out.extend_from_slice(b"\":");
+    }
+}
+
+fn put_serialized(out: &mut Vec<u8>, value: &(impl Serialize + ?Sized)) {
+    serde_json::to_writer(out, value).expect("a Vec takes any scalar");
+}
+
+fn put_headers(out: &mut Vec<u8>, name: &str, block: &[u8]) {
+    put_name(out, RowFormat::Jsonl, name, "");
+    out.push(b'[');
+    for (key, value) in Headers::new(block) {
+        out.push(b'{');
+        put(out, RowFormat::Jsonl, "key", &Cell::Bytes(key));
+        put(
+            out,
+            RowFormat::Jsonl,
+            "value",
+            &value.map_or(Cell::Null, Cell::Bytes),
+        );
+        out.pop();
+        out.extend_from_slice(b"},");
+    }
+    out.pop_if(|last| *last == b',');
+    out.extend_from_slice(b"],");
+}
+
+/// `bytes`, if they are UTF-8 without control characters other than tab and line breaks.
+fn as_text(bytes: &[u8]) -> Option<&str> {
+    let is_control = |byte: u8| (byte < b' ') & !matches!(byte, b'\t' | b'\n' | b'\r');
+    // Without an early exit, the loop is vectorized.
+    let has_control = bytes
+        .iter()
+        .fold(false, |found, byte| found | is_control(*byte));
+    str::from_utf8(bytes).ok().filter(|_| !has_control)
+}
+
+fn put_csv(out: &mut Vec<u8>, cell: &Cell<'_>) {
+    let text = match cell {
+        Cell::Null | Cell::Json("null") => return,
+        Cell::Json(json) if json.starts_with('"') => {
+            let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| (*json).to_owned());
+            return put_csv(out, &Cell::Bytes(text.as_bytes()));
+        }
+        // A spreadsheet reads a negative number as a number.
+        Cell::Json(json) if !json.starts_with(['{', '[']) => {
+            return out.extend_from_slice(json.as_bytes());
+        }
+        Cell::Json(json) => json,
+        Cell::Bytes(bytes) => {
+            match as_text(bytes).filter(|text| !text.starts_with(BASE64_PREFIX)) {
+                Some(text) => text,
+                None => {
+                    return out.extend_from_slice(
+                        format!("{BASE64_PREFIX}{}", BASE64_STANDARD.encode(bytes)).as_bytes(),
+                    );
+                }
+            }
+        }
+    };
+    let is_formula = text
+        .trim_start_matches(' ')
+        .starts_with(['=', '+', '-', '@', '\t', '\r', '\n'])
+        && !text.strip_prefix('-').is_some_and(|rest| {
+            rest.starts_with(|first: char| first.is_ascii_digit()) && rest.parse::<f64>().is_ok()
+        });
+    // In some languages, spreadsheets split at a semicolon.
+    let is_special = |byte: u8| matches!(byte, b'"' | b',' | b';' | b'\t' | b'\n' | b'\r');
+    if !is_formula
+        && !text
+            .bytes()
+            .fold(false, |found, byte| found | is_special(byte))
+    {
+        return out.extend_from_slice(text.as_bytes());
+    }
+    out.extend_from_slice(if is_formula { b"\"'" } else { b"\"" });
+    let mut start = 0;
+    for at in memchr::memchr_iter(b'"', text.as_bytes()) {
+        // The next part begins with the same quote, which doubles it.
+        out.extend_from_slice(&text.as_bytes()[start..=at]);
+        start = at;
+    }
+    out.extend_from_slice(&text.as_bytes()[start..]);
+    out.push(b'"');
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol_admin::history::HistoryEntry;
+    use highwater_types::Offset;
+
+    use super::*;
+
+    fn row(format: RowFormat, fields: &[&str], payload: &[u8]) -> String {
+        let fields = Vec::from_iter(fields.iter().map(|path| (*path).to_owned()));
+        let mut export = Export::new(format, &HistorySource::Mqtt(Vec::new()), &fields).unwrap();
+        let entry = HistoryEntry {
+            offset: Offset(0),
+            timestamp: 1_007,
+            name: Some(b"a/b"),
+            value: Some(payload),
+            headers: &[],
+        };
+        export.put_row(
+            &Found {
+                partition: 0,
+                entry,
+                key: Decoded::Plain,
+                value: Decoded::Plain,
+            },
+            None,
+        );
+        String::from_utf8(export.out).unwrap()
+    }
+
+    #[test]
+    fn in_csv_a_payload_stays_text_and_a_number_stays_a_number() {
+        for (payload, cell) in [
+            (&b"-21.5"[..], "-21.5"),
+            (b"=1+1", "\"'=1+1\""),
+            (b" @SUM(A1)", "\"' @SUM(A1)\""),
+            (b"-1+cmd", "\"'-1+cmd\""),
+            (b"\"=A1\"", "\"'=A1\""),
+            (b"\"-0.50\"", "-0.50"),
+            (b"a,\"b\"\n", "\"a,\"\"b\"\"\n\""),
+            (b"{\"a\":1}", "\"{\"\"a\"\":1}\""),
+            (b"\xff\x00", "base64:/wA="),
+            (b"base64:x", "base64:YmFzZTY0Ong="),
+            (b"", ""),
+        ] {
+            assert_eq!(
+                row(RowFormat::Csv, &[], payload),
+                format!("1970-01-01T00:00:01.007Z,a/b,{cell},\r\n")
+            );
+        }
+    }
+
+    #[test]
+    fn in_jsonl_a_row_is_one_line_with_the_chosen_fields() {
+        for (fields, payload, rest) in [
+            (
+                &[][..],
+                &b"{\n\"t\": 1.10}"[..],
+                r#""payload":{ "t": 1.10}"#,
+            ),
+            (&[], b"on", r#""payload":"on""#),
+            (&[], b"\xff", r#""payload_base64":"/w==""#),
+            (&["value"], b"21.5", r#""value":21.5"#),
+            (
+                &["value", "time", "a.b"],
+                br#"{"time":5,"a":{"b":"x"}}"#,
+                r#""value":null,"payload.time":5,"a.b":"x""#,
+            ),
+        ] {
+            let expected =
+                format!("{{\"time\":\"1970-01-01T00:00:01.007Z\",\"topic\":\"a/b\",{rest}}}\n");
+            assert_eq!(row(RowFormat::Jsonl, fields, payload), expected);
+        }
+    }
+}

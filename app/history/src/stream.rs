@@ -1,0 +1,121 @@
+//! Reads the records of a query in time order.
+//!
+//! A later offset can have an earlier timestamp, so the first pass finds the lowest timestamp of every page.
+//! A result that fits into the memory needs no second pass.
+
+use highwater_client::kafka::{Client, ClientError};
+use highwater_protocol_admin::history::{HistoryEntry, HistoryQuery, HistoryRange, Refusal};
+
+use crate::HistoryError;
+use crate::pages::{Pages, Waiting};
+use crate::sorter::{Malformed, Sorter};
+
+/// The bounds on the size of a page. Within them, a page of every partition fits into the memory.
+const PAGE_BYTES_MIN: usize = 8 << 10;
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// The two passes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// No record has been passed on yet.
+    Searching,
+    /// The records are passed on.
+    Reading,
+}
+
+/// Is told the phase, and how many of how many units of it are done. An error ends the read.
+pub type Progress<'a> = dyn FnMut(Phase, u64, u64) -> Result<(), HistoryError> + 'a;
+
+/// Receives each record with its partition number.
+pub(crate) type Visit<'a> = dyn FnMut(u32, HistoryEntry<'_>) -> Result<(), HistoryError> + 'a;
+
+/// Passes all records of `query` to `visit`, and holds about `bytes_max` bytes of them.
+pub(crate) fn read(
+    client: &mut Client,
+    query: &HistoryQuery,
+    bytes_max: usize,
+    progress: &mut Progress<'_>,
+    visit: &mut Visit<'_>,
+) -> Result<(), HistoryError> {
+    let (mut pages, mut sorter) = (Pages::new(client, query), Sorter::new(bytes_max));
+    let ranges = pages.plan()?;
+    let page_bytes =
+        (bytes_max / 8 / ranges.len().max(1)).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX) as u32;
+    let (mut done, total) = (
+        0,
+        ranges.iter().map(|range| range.end.since(range.from)).sum(),
+    );
+    for mut rest in ranges {
+        let mut is_untouched = true;
+        while rest.from < rest.end {
+            let mut report = || progress(Phase::Searching, done, total);
+            report()?;
+            let next = match pages.read(rest, page_bytes, sorter.has_room(), &mut report)? {
+                // The query could have begun a moment later.
+                Err(start) if is_untouched => start.min(rest.end),
+                Err(_) => return Err(deleted()),
+                Ok(page) => {
+                    if let Some(lowest_ms) = page.lowest_ms {
+                        is_untouched = false;
+                        sorter.add(
+                            HistoryRange {
+                                end: page.next,
+                                ..rest
+                            },
+                            lowest_ms,
+                            &page.entries,
+                        )?;
+                    }
+                    page.next
+                }
+            };
+            done += next.since(rest.from);
+            rest.from = next;
+        }
+    }
+    loop {
+        let (left, total) = sorter.counts();
+        let mut report = || progress(Phase::Reading, (total - left) as u64, total as u64);
+        report()?;
+        sorter.release(visit)?;
+        let Some(range) = sorter.wanted() else {
+            return Ok(());
+        };
+        sorter.load(&entries_of(&mut pages, range, &mut report)?)?;
+    }
+}
+
+/// All entries of `rest`, which was one page in the first pass.
+fn entries_of(
+    pages: &mut Pages<'_>,
+    mut rest: HistoryRange,
+    waiting: &mut Waiting<'_>,
+) -> Result<bytes::Bytes, HistoryError> {
+    let mut entries = bytes::Bytes::new();
+    while rest.from < rest.end {
+        let page = pages
+            .read(rest, PAGE_BYTES_MAX as u32, true, waiting)?
+            .map_err(|_| deleted())?;
+        rest.from = page.next;
+        entries = if entries.is_empty() {
+            page.entries
+        } else {
+            [entries, page.entries].concat().into()
+        };
+    }
+    Ok(entries)
+}
+
+fn deleted() -> HistoryError {
+    let why = "Messages of the range were deleted while it was read. Choose a later start, or raise the retention.";
+    Refusal::NotFound(why.to_owned()).into()
+}
+
+impl From<Malformed> for HistoryError {
+    fn from(_: Malformed) -> Self {
+        Self::Client(ClientError::Malformed {
+            addr: "the leader".to_owned(),
+            why: "a page of the history is cut short".to_owned(),
+        })
+    }
+}
