@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,6 +51,22 @@ pub(crate) struct Connection {
     /// The size of the response bodies that hyper still holds.
     unsent_bytes: Arc<AtomicUsize>,
     displaced: Notify,
+    /// Whether its response has made progress since the deadline was set.
+    has_progressed: Arc<AtomicBool>,
+}
+
+/// Lets a long request keep its connection open, and learn that it was closed.
+#[derive(Clone)]
+pub(crate) struct Activity(std::sync::Weak<AtomicBool>);
+
+impl Activity {
+    /// Postpones the timeout. Returns false if the connection is closed.
+    pub(crate) fn mark(&self) -> bool {
+        let has_progressed = self.0.upgrade();
+        has_progressed
+            .inspect(|flag| flag.store(true, Ordering::Relaxed))
+            .is_some()
+    }
 }
 
 impl Connections {
@@ -81,6 +97,7 @@ impl Connections {
             is_busy: Cell::new(false),
             unsent_bytes: Arc::default(),
             displaced: Notify::new(),
+            has_progressed: Arc::default(),
         });
         open.push(Rc::downgrade(&connection));
         Some(connection)
@@ -186,6 +203,10 @@ impl Connection {
         self.is_busy.set(true);
     }
 
+    pub(crate) fn activity(&self) -> Activity {
+        Activity(Arc::downgrade(&self.has_progressed))
+    }
+
     fn unsent_bytes(&self) -> usize {
         self.unsent_bytes.load(Ordering::Relaxed)
     }
@@ -197,6 +218,9 @@ impl Connection {
             let waited = tokio::time::timeout_at(self.deadline.get(), displaced);
             if waited.await.is_ok() {
                 return;
+            }
+            if self.has_progressed.swap(false, Ordering::Relaxed) {
+                self.deadline.set(Instant::now() + IDLE_TIMEOUT);
             }
         }
     }

@@ -26,6 +26,7 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
+use crate::api::registry;
 use crate::api::session::{LOGIN_PATH, LOGOUT_PATH, SESSION_PATH};
 use crate::connections::{Connection, Connections};
 use crate::router::router;
@@ -52,6 +53,14 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Each call of the engine holds a clone, because it continues if its client disconnects.
 type Permit = Arc<dyn Send + Sync>;
+
+/// The permit of a request, for a handler whose work outlasts its response.
+#[derive(Clone)]
+pub(crate) struct CallPermit(#[expect(dead_code, reason = "it is only held")] Permit);
+
+/// Marks a response whose body is sent while it is produced. Its handler bounds what is unsent.
+#[derive(Clone, Copy)]
+pub(crate) struct Streamed;
 
 /// An API request, which counts for its user until it is dropped.
 struct Call {
@@ -91,6 +100,7 @@ impl Dispatcher {
             engine: engines.api,
             scraper: engines.scrapes,
             config: Arc::new(config),
+            history_turns: Arc::default(),
         };
         Self {
             connections,
@@ -111,13 +121,17 @@ impl Dispatcher {
         connection: &Connection,
     ) -> Response {
         // For `Basic`, a browser would show its own dialog in front of the console.
+        let is_registry = registry::serves(request.uri().path());
         let challenge = match request.uri().path() {
             METRICS_PATH => "Basic realm=\"highwater\", charset=\"UTF-8\"",
             _ => "Bearer realm=\"highwater\"",
         };
         let (request, body) = request.into_parts();
         let response = self.route(request, Body::new(body), client, connection);
-        let mut response = response.await.into_response();
+        let mut response = match response.await {
+            Err(error) if is_registry => registry::error_response(&error),
+            response => response.into_response(),
+        };
         if response.status() == StatusCode::UNAUTHORIZED {
             let challenge = HeaderValue::from_static(challenge);
             let headers = response.headers_mut();
@@ -135,7 +149,8 @@ impl Dispatcher {
         connection: &Connection,
     ) -> Result<Response, ApiError> {
         let (path, headers) = (request.uri.path(), &request.headers);
-        let is_handled = path == METRICS_PATH || path.starts_with("/api/");
+        let is_handled =
+            path == METRICS_PATH || path.starts_with("/api/") || registry::serves(path);
         let header = |name| headers::text(headers, name);
         // The user followed a link. The linking page cannot read the response.
         let is_navigation = !is_handled && header("sec-fetch-dest") == Some("document");
@@ -192,6 +207,15 @@ impl Dispatcher {
         }
         if request.method.is_safe() {
             return Ok(());
+        }
+        // The registry applies the mode itself, because some of its POST requests only read.
+        if registry::serves(path) {
+            let is_accepted = request.method != Method::POST || registry::accepts(&request.headers);
+            let message =
+                "A POST request needs `Content-Type: application/vnd.schemaregistry.v1+json`.";
+            return is_accepted
+                .then_some(())
+                .ok_or_else(|| ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
         }
         if settings.console_mode == ConsoleMode::Read && ![LOGIN_PATH, LOGOUT_PATH].contains(&path)
         {
@@ -304,13 +328,30 @@ impl Dispatcher {
             (user, permit, body)
         };
         request.extensions.insert(client.clone());
+        let request = Request::from_parts(request, Body::from(body));
+        self.handle(engine, request, (user, permit), connection)
+            .await
+    }
+
+    /// Runs the handler of a request that is admitted.
+    async fn handle(
+        &self,
+        engine: &EngineHandle,
+        mut request: Request<Body>,
+        (user, permit): (Option<User>, Permit),
+        connection: &Connection,
+    ) -> Result<Response, ApiError> {
+        let (is_read, is_registry) = (
+            request.method().is_safe(),
+            registry::serves(request.uri().path()),
+        );
+        let extensions = request.extensions_mut();
+        extensions.insert(connection.activity());
+        extensions.insert(CallPermit(Arc::clone(&permit)));
         if let Some(user) = &user {
-            request.extensions.insert(user.clone());
+            extensions.insert(user.clone());
         }
-        let is_read = request.method.is_safe();
-        let handled = self
-            .router
-            .call(Request::from_parts(request, Body::from(body)));
+        let handled = self.router.call(request);
         let call = engine.call(move |engine| async move {
             // The client decides how long its body and a read take, and may be revoked meanwhile.
             let check = || {
@@ -322,9 +363,18 @@ impl Dispatcher {
             if is_read {
                 check()?;
             }
-            Ok::<_, ApiError>((into_parts(with_json_errors(response).await).await, permit))
+            let response = if is_registry {
+                response
+            } else {
+                with_json_errors(response).await
+            };
+            Ok::<_, ApiError>((response, permit))
         });
-        let ((head, body), _permit) = call.await??;
+        let (response, _permit) = call.await??;
+        if response.extensions().get::<Streamed>().is_some() {
+            return Ok(response);
+        }
+        let (head, body) = into_parts(response).await;
         let body = self.connections.track_unsent(connection, body);
         Ok(Response::from_parts(head, body.into()))
     }

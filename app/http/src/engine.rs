@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 use axum::http::StatusCode;
+use highwater_registry::Registry;
 use highwater_runtime::LimitMonitor;
 use highwater_server::admin::AdminRequests;
 use highwater_server::browser::Browser;
@@ -28,6 +29,8 @@ pub struct Engine {
     pub browser: Browser,
     /// The handlers of the requests that the command line sends.
     pub admin: AdminRequests,
+    /// The schema registry.
+    pub registry: Registry,
     /// Where to report that a principal was limited to its share.
     pub limit_monitor: LimitMonitor,
 }
@@ -111,6 +114,6 @@ pub(crate) fn spawn(task: Pin<Box<dyn Future<Output = ()>>>) {
     tokio::task::spawn_local(task);
 }
 
-fn stopped() -> ApiError {
+pub(crate) fn stopped() -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "The broker has stopped.")
 }

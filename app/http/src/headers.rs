@@ -28,7 +28,12 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 /// Whether the content type is `application/json`, with any parameters.
 pub(crate) fn is_json(headers: &HeaderMap) -> bool {
+    has_type(headers, "application/json")
+}
+
+/// Whether the content type is `name`, with any parameters.
+pub(crate) fn has_type(headers: &HeaderMap, name: &str) -> bool {
     let content_type = text(headers, "content-type").unwrap_or_default();
     let essence = content_type.split(';').next().unwrap_or_default();
-    essence.trim().eq_ignore_ascii_case("application/json")
+    essence.trim().eq_ignore_ascii_case(name)
 }

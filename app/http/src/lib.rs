@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod blocking;
 mod connections;
 mod console;
 mod dispatch;

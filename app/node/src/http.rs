@@ -1,5 +1,5 @@
 //! The threads that serve HTTP: one for the listeners and the probes, one for the API, and one for
-//! scrapes.
+//! scrapes. A fourth runs the schema registry, which the Kafka listeners serve too.
 //!
 //! The first runs from before log recovery until the end of shutdown. None serves Kafka or MQTT
 //! clients, so a busy console delays no producer, and a stuck core does not silence the probes.
@@ -15,6 +15,7 @@ use highwater_metadata::StaticSettings;
 use highwater_metadata::settings::Layers;
 use highwater_real_runtime::net::ByteStream;
 use highwater_real_runtime::runtime::{EventLoop, RealRuntime};
+use highwater_registry::Registry;
 use highwater_runtime::{ListenerBackend, LogLimiter};
 use highwater_server::Server;
 use highwater_server::admin::AdminRequests;
@@ -40,6 +41,7 @@ fn engine(
     runtime: RealRuntime,
     certificates: Certificates,
     logins: Arc<Logins>,
+    registry: Registry,
 ) -> Engine {
     Engine {
         cluster: server.cluster_view(),
@@ -47,6 +49,7 @@ fn engine(
         logins,
         browser: server.browser(),
         admin: AdminRequests::new(server),
+        registry,
         limit_monitor: server.broker().limit_monitor().clone(),
     }
 }
@@ -57,7 +60,6 @@ pub(crate) struct Http {
     pub lifecycle: Lifecycle,
     engines: Engines,
     certificates: Certificates,
-    /// Empty if the broker has no HTTP listener.
     threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -98,7 +100,7 @@ impl Http {
         Ok(http)
     }
 
-    /// Serves the API and the metrics of `server`, and answers the probes from its state.
+    /// Serves the registry, the API and the metrics of `server`, and answers the probes from its state.
     ///
     /// # Errors
     /// If a thread cannot be started.
@@ -107,17 +109,24 @@ impl Http {
         server: &Server,
         runtime: &RealRuntime,
     ) -> Result<(), NodeError> {
-        if self.threads.is_empty() {
+        let has_listeners = !self.threads.is_empty();
+        let (own, (sender, started)) = (server.clone(), oneshot::channel());
+        self.spawn("highwater-schemas", async move || {
+            drop(sender.send(Registry::start(&own)))
+        })?;
+        let registry = started.await.expect("the thread runs until it is stopped");
+        if !has_listeners {
             return Ok(());
         }
         let Engines { api, scrapes } = self.engines.clone();
         let logins = server.logins();
         for (name, handle) in [("highwater-api", api), ("highwater-scrape", scrapes)] {
             let (own, certificates) = (server.clone(), self.certificates.clone());
-            let (logins, runtime) = (Arc::clone(&logins), runtime.clone());
+            let (logins, runtime, registry) =
+                (Arc::clone(&logins), runtime.clone(), registry.clone());
             let (sender, attached) = oneshot::channel();
             self.spawn(name, async move || {
-                handle.attach(engine(&own, runtime, certificates, logins));
+                handle.attach(engine(&own, runtime, certificates, logins, registry));
                 let _ = sender.send(());
             })?;
             attached.await.expect("the thread runs until it is stopped");

@@ -2,13 +2,15 @@
 
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Query, State};
+use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use highwater_server::browser::{
     HistoryView, SessionList, SessionView, SingleMessage, TreeView, Written,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
+use super::decoding::{self, Decodable, Item};
 use super::records::{Input, decode, invalid_body, invalid_query};
 use crate::{ApiError, AppState, User};
 
@@ -82,7 +84,9 @@ async fn publish(
     let properties = body.user_properties.unwrap_or_default().into_iter();
     let message = SingleMessage {
         topic: body.topic,
-        payload: decode(body.payload, "payload")?.unwrap_or_default(),
+        payload: decode(&state, &who, body.payload, "payload")
+            .await?
+            .unwrap_or_default(),
         qos: body.qos.unwrap_or(0),
         retain: body.retain.unwrap_or(false),
         content_type: body.content_type,
@@ -126,22 +130,57 @@ async fn tree(
     State(state): State<AppState>,
     User(who): User,
     parameters: Result<Query<TreeParameters>, QueryRejection>,
-) -> Result<Json<TreeView>, ApiError> {
+) -> Result<Response, ApiError> {
     let Query(TreeParameters { path, after, limit }) = parameters.map_err(invalid_query)?;
     let limit = limit.unwrap_or(DEFAULT_LIMIT);
+    let reader = who.clone();
     let call = (state.engine)
-        .call(move |engine| async move { engine.browser.tree(&who, path, after, limit).await });
-    Ok(Json(call.await??))
+        .call(move |engine| async move { engine.browser.tree(&reader, path, after, limit).await });
+    decoding::respond(&state, who, call.await??, false, Box::new(|_| None)).await
+}
+
+impl Decodable for TreeView {
+    fn items(&mut self) -> Vec<Item<'_>> {
+        self.message.iter_mut().map(Item::of).collect()
+    }
 }
 
 async fn history(
     State(state): State<AppState>,
     User(who): User,
     parameters: Result<Query<HistoryParameters>, QueryRejection>,
-) -> Result<Json<HistoryView>, ApiError> {
+) -> Result<Response, ApiError> {
     let Query(HistoryParameters { topic, limit }) = parameters.map_err(invalid_query)?;
     let limit = limit.unwrap_or(DEFAULT_LIMIT);
+    let (reader, name) = (who.clone(), topic.clone());
     let call = (state.engine)
-        .call(move |engine| async move { engine.browser.history(&who, &topic, limit).await });
-    Ok(Json(call.await??))
+        .call(move |engine| async move { engine.browser.history(&reader, &topic, limit).await });
+    let history = NamedHistory {
+        view: call.await??,
+        name,
+    };
+    decoding::respond(&state, who, history, false, Box::new(|_| None)).await
+}
+
+/// The newest messages of the topic `name`.
+#[derive(Serialize)]
+#[serde(transparent)]
+struct NamedHistory {
+    view: HistoryView,
+    #[serde(skip)]
+    name: String,
+}
+
+impl Decodable for NamedHistory {
+    fn items(&mut self) -> Vec<Item<'_>> {
+        let items = self.view.messages.iter_mut().map(|message| Item {
+            name: self.name.clone().into_bytes(),
+            time_ms: message.timestamp_ms,
+            has_guid: false,
+            key: None,
+            value: Some(&mut message.value),
+            place: (message.partition, message.offset),
+        });
+        items.collect()
+    }
 }

@@ -1,23 +1,31 @@
 //! `/api/records`, and what the MQTT handlers share with it.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use highwater_metadata::acl::Identity;
 use highwater_server::browser::{
     BrowseError, RecordPage, RecordQuery, Seek, SingleRecord, Written,
 };
 use serde::Deserialize;
+use tokio::runtime::Handle;
 
+use super::decoding::{self, Decodable, Document, Item, ReadWhole};
 use crate::{ApiError, AppState, User};
 
 const DEFAULT_LIMIT: u32 = 50;
+
+/// How many bytes of large values one page reads in order to decode them.
+const WHOLE_BYTES_MAX: usize = 32 << 20;
 
 pub(crate) fn routes() -> Router<AppState> {
     Router::new().route("/api/records", get(read).post(produce))
@@ -57,19 +65,20 @@ struct HeaderInput {
     value: Option<Input>,
 }
 
-/// Bytes in a request: `{"text": ...}` or `{"base64": ...}`.
+/// Bytes in a request: `{"text": ...}`, `{"base64": ...}` or `{"schema": ...}`.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Input {
     Text(String),
     Base64(String),
+    Schema(Document),
 }
 
 async fn read(
     State(state): State<AppState>,
     User(who): User,
     parameters: Result<Query<ReadParameters>, QueryRejection>,
-) -> Result<Json<RecordPage>, ApiError> {
+) -> Result<Response, ApiError> {
     let Query(it) = parameters.map_err(invalid_query)?;
     let query = RecordQuery {
         topic: it.topic,
@@ -89,8 +98,62 @@ async fn read(
         is_tail: it.tail.unwrap_or(false),
         is_full: it.full.unwrap_or(false),
     };
-    let call = (state.engine).call(|engine| async move { engine.browser.read(&who, query).await });
-    Ok(Json(call.await??))
+    let (is_full, read_whole) = (query.is_full, whole_values(&state, &who, &query.topic));
+    let reader = who.clone();
+    let call = state.engine.call(|engine| async move {
+        let (mut search, failure) = (None, Rc::default());
+        if !query.filter.is_empty()
+            && let Some(schemas) = engine.registry.snapshot(reader.clone()).await
+        {
+            search = Some(decoding::search(
+                schemas,
+                query.filter.clone(),
+                Rc::clone(&failure),
+            ));
+        }
+        let page = engine
+            .browser
+            .read_searching(&reader, query, search)
+            .await?;
+        failure.take().map_or(Ok(page), Err)
+    });
+    decoding::respond(&state, who, call.await??, is_full, read_whole).await
+}
+
+impl Decodable for RecordPage {
+    fn items(&mut self) -> Vec<Item<'_>> {
+        self.records.iter_mut().map(Item::of).collect()
+    }
+}
+
+/// Reads the values of `topic` that a page has truncated, up to [`WHOLE_BYTES_MAX`].
+fn whole_values(state: &AppState, who: &Identity, topic: &str) -> ReadWhole {
+    let (event_loop, engine, who, topic) = (
+        Handle::current(),
+        state.engine.clone(),
+        who.clone(),
+        topic.to_owned(),
+    );
+    let mut read_len = 0;
+    Box::new(move |(partition, offset)| {
+        let query = RecordQuery {
+            topic: topic.clone(),
+            partition: Some(partition),
+            seek: Seek::Offset(offset),
+            filter: String::new(),
+            limit: 1,
+            wait: Duration::ZERO,
+            is_tail: false,
+            is_full: true,
+        };
+        let who = (read_len < WHOLE_BYTES_MAX).then(|| who.clone())?;
+        let call = engine.call(|engine| async move { engine.browser.read(&who, query).await });
+        let record = event_loop.block_on(call).ok()?.ok()?.records.pop();
+        record
+            .filter(|record| record.offset == offset)?
+            .value
+            .inspect(|value| read_len += value.len)
+    })
 }
 
 async fn produce(
@@ -100,12 +163,12 @@ async fn produce(
 ) -> Result<Json<Written>, ApiError> {
     let Json(body) = body.map_err(invalid_body)?;
     let mut record = SingleRecord {
-        key: decode(body.key, "key")?,
-        value: decode(body.value, "value")?,
+        key: decode(&state, &who, body.key, "key").await?,
+        value: decode(&state, &who, body.value, "value").await?,
         headers: Vec::new(),
     };
     for header in body.headers.unwrap_or_default() {
-        let value = decode(header.value, "value of a header")?;
+        let value = decode(&state, &who, header.value, "value of a header").await?;
         record.headers.push((header.key, value));
     }
     let (topic, partition) = (body.topic, body.partition);
@@ -131,9 +194,15 @@ fn parse_from(text: &str) -> Result<Seek, ApiError> {
 }
 
 /// The bytes of the field `what`; `None` for null.
-pub(super) fn decode(input: Option<Input>, what: &str) -> Result<Option<Bytes>, ApiError> {
+pub(super) async fn decode(
+    state: &AppState,
+    who: &Identity,
+    input: Option<Input>,
+    what: &'static str,
+) -> Result<Option<Bytes>, ApiError> {
     match input {
         None => Ok(None),
+        Some(Input::Schema(document)) => document.encode(state, who, what).await.map(Some),
         Some(Input::Text(text)) => Ok(Some(text.into())),
         Some(Input::Base64(text)) => match STANDARD.decode(text) {
             Ok(bytes) => Ok(Some(bytes.into())),

@@ -16,7 +16,6 @@ mod topics;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::thread;
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
@@ -28,10 +27,8 @@ use highwater_client::admin::loss::{self, Change};
 use highwater_client::kafka::{Client, ClientError, ConfigResource};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
-use crate::{ApiError, AppState, User};
+use crate::{ApiError, AppState, User, blocking};
 
 /// The result of an operation, which is serialized on its thread.
 type Outcome = Result<Response, ApiError>;
@@ -114,28 +111,12 @@ fn change<T: DeserializeOwned + Send + 'static>(
     })
 }
 
-/// Runs `operation` to its end. The request holds its permit until then, also if its client
-/// disconnects, so a user's share of the API requests also bounds its threads.
 async fn run(
     state: AppState,
     User(who): User,
     operation: Box<dyn FnOnce(&mut Client) -> Outcome + Send>,
 ) -> Outcome {
-    let event_loop = Handle::current();
-    let mut client = Client::in_process(who.user().to_owned(), move |address, frame| {
-        let (who, address) = (who.clone(), address.to_owned());
-        let call = state
-            .engine
-            .call(|engine| async move { engine.admin.handle(&who, &address, frame).await });
-        event_loop.block_on(call).ok()?
-    });
-    let (sender, outcome) = oneshot::channel();
-    let builder = thread::Builder::new().name("highwater-admin".to_owned());
-    if let Err(error) = builder.spawn(move || drop(sender.send(operation(&mut client)))) {
-        let message = format!("The broker cannot start a thread: {error}. Retry in a moment.");
-        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
-    }
-    outcome.await.expect("the thread sends its outcome")
+    blocking::spawn(&state, who, Box::new(|mut client| operation(&mut client)))?.await
 }
 
 /// The response to a dry run of `changes` to the settings of `topic`, or else of all brokers.

@@ -1,0 +1,274 @@
+//! Adds the decoded JSON to the records of a response, searches in it, and encodes what is published.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use highwater_history::ClientLookup;
+use highwater_metadata::acl::Identity;
+use highwater_registry::Snapshot;
+use highwater_schema::{Decoded, Decoder, Encoder, LookupError, Message};
+use highwater_server::browser::{BytesView, DecodedSearch, DecodedView, RecordView};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::{ApiError, AppState, blocking};
+
+/// Where decoded JSON is truncated, unless the whole record is requested.
+const SHOWN_BYTES: usize = 16 << 10;
+
+/// How much JSON one search decodes. Its scan reads at most 32 MiB.
+const SEARCHED_BYTES_MAX: usize = 512 << 20;
+
+/// A value, with what is needed to decode it.
+pub(super) struct Item<'a> {
+    pub(super) name: Vec<u8>,
+    pub(super) time_ms: Option<i64>,
+    pub(super) has_guid: bool,
+    pub(super) key: Option<&'a mut BytesView>,
+    pub(super) value: Option<&'a mut BytesView>,
+    /// The partition and the offset.
+    pub(super) place: (u32, u64),
+}
+
+/// A response that has records.
+pub(super) trait Decodable: Serialize + Send + 'static {
+    fn items(&mut self) -> Vec<Item<'_>>;
+}
+
+/// Reads the whole value at a partition and an offset.
+pub(super) type ReadWhole = Box<dyn FnMut((u32, u64)) -> Option<BytesView> + Send>;
+
+impl<'a> Item<'a> {
+    pub(super) fn of(record: &'a mut RecordView) -> Self {
+        let mut headers = record.kafka.iter().flat_map(|kafka| &kafka.headers);
+        let has_guid = headers.any(|header| Decoder::is_guid_header(&bytes_of(&header.key)));
+        let key = record.kafka.as_mut().and_then(|kafka| kafka.key.as_mut());
+        let name = record
+            .mqtt
+            .as_ref()
+            .map(|message| message.topic.clone().into_bytes());
+        Self {
+            name: name
+                .or_else(|| key.as_deref().map(bytes_of))
+                .unwrap_or_default(),
+            time_ms: record.timestamp_ms,
+            has_guid,
+            key,
+            value: record.value.as_mut(),
+            place: (record.partition, record.offset),
+        }
+    }
+
+    fn may_decode(&self) -> bool {
+        let may_decode = |name, view: &Option<&mut BytesView>| {
+            view.as_deref()
+                .is_some_and(|view| Decoder::may_decode(name, &start_of(view)))
+        };
+        self.has_guid || may_decode(&self.name, &self.value) || may_decode(&[], &self.key)
+    }
+}
+
+/// Responds with `body`, in which all that names a schema is decoded.
+pub(super) async fn respond(
+    state: &AppState,
+    who: Identity,
+    mut body: impl Decodable,
+    is_full: bool,
+    mut read_whole: ReadWhole,
+) -> Result<Response, ApiError> {
+    if !body.items().iter().any(Item::may_decode) {
+        return Ok(Json(body).into_response());
+    }
+    let work = move |client| {
+        decode_all(
+            body.items(),
+            ClientLookup(client),
+            if is_full { usize::MAX } else { SHOWN_BYTES },
+            &mut read_whole,
+        );
+        Json(body).into_response()
+    };
+    Ok(blocking::spawn(state, who, Box::new(work))?.await)
+}
+
+fn decode_all(
+    mut items: Vec<Item<'_>>,
+    mut lookup: ClientLookup,
+    shown_bytes: usize,
+    read_whole: &mut ReadWhole,
+) {
+    let (mut decoder, mut outage) = (Decoder::default(), None);
+    // After one lookup has timed out, the others are not tried.
+    let mut attempt = |decode: &mut dyn FnMut() -> Result<Decoded, String>| {
+        let result = outage.clone().map_or_else(decode, Err);
+        result.unwrap_or_else(|why| Decoded::Failed(outage.insert(why).clone()))
+    };
+    items.retain(Item::may_decode);
+    items.sort_by_key(|item| std::cmp::Reverse((item.time_ms, item.place)));
+    for item in items {
+        if let Some(key) = item.key.filter(|key| !key.is_truncated) {
+            let decoded = attempt(&mut || decoder.key(&mut lookup, &bytes_of(key)));
+            show(key, decoded, SHOWN_BYTES);
+        }
+        let Some(view) = item
+            .value
+            .filter(|view| item.has_guid || Decoder::may_decode(&item.name, &start_of(view)))
+        else {
+            continue;
+        };
+        let whole = view.is_truncated.then(|| read_whole(item.place)).flatten();
+        let whole = whole.as_ref().unwrap_or(view);
+        let decoded = if whole.is_truncated {
+            Decoded::Failed("only its start was read".to_owned())
+        } else {
+            let (time_ms, value) = (item.time_ms.unwrap_or(-1), &bytes_of(whole));
+            decoder.rewind_to(time_ms);
+            let message = Message {
+                name: &item.name,
+                time_ms,
+                has_guid: item.has_guid,
+                value,
+            };
+            attempt(&mut || decoder.value(&mut lookup, message))
+        };
+        show(view, decoded, shown_bytes);
+    }
+}
+
+fn show(view: &mut BytesView, decoded: Decoded, shown_bytes: usize) {
+    match decoded {
+        Decoded::Plain => {}
+        Decoded::Failed(why) => view.undecoded = Some(why),
+        Decoded::Json {
+            text,
+            format,
+            schema_id,
+        } => {
+            let json = text[..text.floor_char_boundary(shown_bytes)].to_owned();
+            let is_truncated = json.len() < text.len();
+            view.decoded = Some(DecodedView {
+                json,
+                is_truncated,
+                format,
+                schema_id,
+            });
+        }
+    }
+}
+
+fn bytes_of(view: &BytesView) -> Vec<u8> {
+    let binary = || {
+        BASE64_STANDARD
+            .decode(view.base64.as_deref().unwrap_or_default())
+            .unwrap_or_default()
+    };
+    view.text.clone().map_or_else(binary, String::into_bytes)
+}
+
+/// Enough of `view` to hold a schema id, whose first byte is no text.
+fn start_of(view: &BytesView) -> Vec<u8> {
+    let start = view
+        .base64
+        .as_deref()
+        .map_or("", |text| &text[..text.len().min(8)]);
+    BASE64_STANDARD.decode(start).unwrap_or_default()
+}
+
+/// Searches for `text` in decoded keys and values. If it cannot tell, it ends the page, and sets `failure`.
+pub(super) fn search(
+    mut schemas: Snapshot,
+    text: String,
+    failure: Rc<Cell<Option<ApiError>>>,
+) -> DecodedSearch {
+    let (mut decoder, mut searched_len) = (Decoder::default(), 0);
+    Box::new(move |name, value| {
+        let message = Message {
+            name,
+            time_ms: -1,
+            has_guid: false,
+            value,
+        };
+        let fail = |status, why: String| {
+            failure.set(Some(ApiError::new(status, why)));
+            true
+        };
+        if searched_len > SEARCHED_BYTES_MAX {
+            return fail(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "The records are too large as JSON to be searched.".to_owned(),
+            );
+        }
+        [
+            decoder.key(&mut schemas, name),
+            decoder.value(&mut schemas, message),
+        ]
+        .into_iter()
+        .any(|decoded| match decoded {
+            Ok(Decoded::Json { text: json, .. }) => {
+                searched_len += json.len();
+                json.contains(&text)
+            }
+            // It may have failed at the limit on its JSON.
+            Ok(Decoded::Failed(why)) if why.contains("JSON would have") => {
+                searched_len += highwater_schema::limits::json_bytes_max(value.len());
+                false
+            }
+            Ok(Decoded::Plain | Decoded::Failed(_)) => false,
+            Err(why) => fail(StatusCode::SERVICE_UNAVAILABLE, why),
+        })
+    })
+}
+
+/// A document to encode with a registered schema.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Document {
+    subject: String,
+    version: Option<u32>,
+    /// The name of a Protobuf message.
+    message: Option<String>,
+    json: Box<RawValue>,
+}
+
+impl Document {
+    /// The bytes of the field `what`.
+    pub(super) async fn encode(
+        self,
+        state: &AppState,
+        who: &Identity,
+        what: &'static str,
+    ) -> Result<Bytes, ApiError> {
+        let work = move |client| {
+            let encoder = Encoder::new(
+                &mut ClientLookup(client),
+                &self.subject,
+                self.version,
+                self.message.as_deref(),
+            );
+            let encoded = encoder.and_then(|encoder| {
+                encoder
+                    .encode(self.json.get().as_bytes())
+                    .map_err(LookupError::Unusable)
+            });
+            encoded.map(Bytes::from).map_err(|error| {
+                let status = match error {
+                    LookupError::Unusable(_) => StatusCode::BAD_REQUEST,
+                    LookupError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+                };
+                ApiError::new(
+                    status,
+                    format!(
+                        "The {what} cannot be encoded: {}.",
+                        error.to_string().trim_end_matches('.')
+                    ),
+                )
+            })
+        };
+        blocking::spawn(state, who.clone(), Box::new(work))?.await
+    }
+}

@@ -1,0 +1,321 @@
+//! `/api/history/`: the messages of a range of time, as a download and as a chart.
+
+use std::io::{self, Write};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Extension, RawQuery, State};
+use axum::http::{Method, StatusCode, Version, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use highwater_client::kafka::Client;
+use highwater_client::units::time::{BOUND_SYNTAX, bound};
+use highwater_history::{
+    Export, HistoryError, HistoryQuery, HistorySource, Reader, Refusal, RowFormat, chart,
+};
+use highwater_runtime::Gauge;
+use highwater_runtime::task::{Permit, Semaphore};
+use highwater_types::{MemoryBudget, MemoryKind};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use crate::connections::Activity;
+use crate::dispatch::{CallPermit, Streamed};
+use crate::{ApiError, AppState, User, blocking};
+
+/// The memory in which one request sorts, and what it takes at most with its copies and decoders.
+const SORT_BYTES: usize = 8 << 20;
+const REQUEST_BYTES: usize = 3 * SORT_BYTES;
+
+/// How long a request waits for one of the others to end.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) fn routes() -> Router<AppState> {
+    Router::new()
+        .route("/api/history/messages", get(messages))
+        .route("/api/history/chart", get(points))
+}
+
+/// The permits of the requests that run at once. They take at most a tenth of the memory, or two requests.
+fn turns(budget: &MemoryBudget) -> Semaphore {
+    Semaphore::new((budget.limit / 10 / REQUEST_BYTES).clamp(2, 32))
+}
+
+/// The query string, in which `filter` and `field` may be repeated.
+struct Parameters {
+    query: HistoryQuery,
+    fields: Vec<String>,
+    search: String,
+    format: RowFormat,
+}
+
+impl Parameters {
+    fn parse(text: Option<&str>, now_ms: i64) -> Result<Self, ApiError> {
+        let (mut filters, mut topic, mut keys) = (Vec::new(), None, Vec::new());
+        let (mut fields, mut search, mut format) = (Vec::new(), String::new(), RowFormat::Jsonl);
+        let (mut since_ms, mut until_ms) = (i64::MIN, i64::MAX);
+        for (name, value) in
+            form_urlencoded::parse(text.unwrap_or_default().as_bytes()).into_owned()
+        {
+            let time = || {
+                bound(&value, now_ms).ok_or_else(|| {
+                    invalid(format!(
+                        "`{name}` must be {BOUND_SYNTAX}. In a URL, + is %2B."
+                    ))
+                })
+            };
+            match (&*name, &*value) {
+                ("filter", _) if value.split('/').any(|level| level == " ") => {
+                    return Err(invalid(
+                        "A level of `filter` is a space. In a URL, the wildcard + is %2B.",
+                    ));
+                }
+                ("filter", _) => filters.push(value),
+                ("topic", _) if topic.is_none() => topic = Some(value),
+                ("key", _) => keys.push(value.into()),
+                ("field", _) => fields.push(value),
+                ("search", _) => search = value,
+                ("since", "earliest") => {}
+                ("since", _) => since_ms = time()?,
+                ("until", _) => until_ms = time()?,
+                ("format", "csv") => format = RowFormat::Csv,
+                ("format", "jsonl") => format = RowFormat::Jsonl,
+                _ => {
+                    return Err(invalid(format!(
+                        "`{name}={value}` is not valid. The parameters are filter, or topic and key; since, until, field, search, and \
+                     format (csv or jsonl)."
+                    )));
+                }
+            }
+        }
+        let source = match topic {
+            Some(topic) if filters.is_empty() => HistorySource::Kafka { topic, keys },
+            None if !filters.is_empty() && keys.is_empty() => HistorySource::Mqtt(filters),
+            _ => {
+                return Err(invalid(
+                    "Give either an MQTT `filter`, or a Kafka `topic` with or without a `key`.",
+                ));
+            }
+        };
+        let query = HistoryQuery {
+            source,
+            since_ms,
+            until_ms,
+        };
+        Ok(Self {
+            query,
+            fields,
+            search,
+            format,
+        })
+    }
+}
+
+/// What a request holds until its thread ends.
+struct Running {
+    state: AppState,
+    user: User,
+    activity: Activity,
+    event_loop: Handle,
+    memory: Gauge,
+    _permits: (Permit, CallPermit),
+}
+
+impl Running {
+    async fn admit(
+        state: &AppState,
+        user: &User,
+        activity: Activity,
+        permit: CallPermit,
+    ) -> Result<Self, ApiError> {
+        let account = state
+            .engine
+            .memory()
+            .expect("the dispatcher has checked the engine");
+        let (turns, owner) = (
+            state.history_turns.get_or_init(|| turns(account.budget())),
+            user.0.owner(),
+        );
+        let memory = account.gauge(MemoryKind::HttpResponses);
+        let turn = tokio::time::timeout(TURN_TIMEOUT, turns.acquire_for(owner)).await;
+        let busy = |_| {
+            ApiError::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                "Too many histories are being read. Retry in a moment.",
+            )
+        };
+        let turn = turn.map_err(busy)?;
+        memory.add(REQUEST_BYTES);
+        Ok(Self {
+            state: state.clone(),
+            user: user.clone(),
+            activity,
+            event_loop: Handle::current(),
+            memory,
+            _permits: (turn, permit),
+        })
+    }
+
+    /// Passes a reader to `work`. It ends when the client has left or its login is revoked.
+    fn read<T>(
+        &self,
+        mut client: Client,
+        parameters: &Parameters,
+        work: impl FnOnce(Reader<'_>) -> T,
+    ) -> T {
+        let mut progress = |_, _, _| {
+            let user = self.user.clone();
+            let check = self
+                .state
+                .engine
+                .call(async move |engine| user.check_again(&engine.logins));
+            match self.event_loop.block_on(check).flatten() {
+                Err(error) => Err(Refusal::Denied(error.message().to_owned()).into()),
+                Ok(()) if self.activity.mark() => Ok(()),
+                Ok(()) => Err(HistoryError::Output(io::ErrorKind::BrokenPipe.into())),
+            }
+        };
+        work(Reader {
+            client: &mut client,
+            query: parameters.query.clone(),
+            search: parameters.search.clone(),
+            bytes_max: SORT_BYTES,
+            progress: &mut progress,
+        })
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.memory.sub(REQUEST_BYTES);
+    }
+}
+
+/// The next part of a download; `None` at its end.
+type Chunk = Result<Option<Bytes>, HistoryError>;
+
+/// Passes rows to the connection, and blocks while that is behind.
+struct Chunks<'a>(&'a mpsc::Sender<Chunk>, &'a Activity);
+
+impl Write for Chunks<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.1.mark();
+        let sent = self
+            .0
+            .blocking_send(Ok(Some(Bytes::copy_from_slice(bytes))));
+        sent.map(|()| bytes.len())
+            .map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+async fn messages(
+    State(state): State<AppState>,
+    (user, method, version): (User, Method, Version),
+    (Extension(activity), Extension(permit)): (Extension<Activity>, Extension<CallPermit>),
+    RawQuery(query): RawQuery,
+) -> Result<Response, ApiError> {
+    if version < Version::HTTP_11 {
+        let why = "With HTTP/1.0, an incomplete download would look complete. Use HTTP/1.1; in nginx, set proxy_http_version 1.1.";
+        return Err(ApiError::new(StatusCode::HTTP_VERSION_NOT_SUPPORTED, why));
+    }
+    let parameters = Parameters::parse(query.as_deref(), now_ms())?;
+    let export = Export::new(
+        parameters.format,
+        &parameters.query.source,
+        &parameters.fields,
+    )
+    .map_err(HistoryError::from)?;
+    let head = match parameters.format {
+        RowFormat::Csv => [
+            (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
+            (
+                header::CONTENT_DISPOSITION,
+                "attachment; filename=\"history.csv\"",
+            ),
+        ],
+        RowFormat::Jsonl => [
+            (header::CONTENT_TYPE, "application/x-ndjson"),
+            (
+                header::CONTENT_DISPOSITION,
+                "attachment; filename=\"history.jsonl\"",
+            ),
+        ],
+    };
+    let running = Running::admit(&state, &user, activity, permit).await?;
+    let (sender, mut chunks) = mpsc::channel::<Chunk>(2);
+    let work = move |mut client: Client| {
+        // DuckDB asks for the length first, which only the whole work would tell.
+        let result = if method == Method::HEAD {
+            client
+                .plan_history(&parameters.query)
+                .map_err(HistoryError::from)
+                .and_then(|plan| Ok(plan.map(drop)?))
+        } else {
+            let mut out = Chunks(&sender, &running.activity);
+            running
+                .read(client, &parameters, |reader| export.run(reader, &mut out))
+                .map(drop)
+        };
+        let _ = sender.blocking_send(result.map(|()| None));
+    };
+    drop(blocking::spawn(&state, user.0, Box::new(work))?);
+    // An error before the first rows gets its status. After them, the connection is closed without the last chunk.
+    let mut first = Some(chunks.recv().await.expect("the thread sends its outcome")?);
+    let body = futures_util::stream::poll_fn(move |context| match first.take() {
+        Some(chunk) => std::task::Poll::Ready(chunk.map(Ok)),
+        None => chunks
+            .poll_recv(context)
+            .map(|chunk| chunk.expect("the thread sends its outcome").transpose()),
+    });
+    let body = Body::from_stream(futures_util::StreamExt::fuse(body));
+    Ok((head, Extension(Streamed), body).into_response())
+}
+
+async fn points(
+    State(state): State<AppState>,
+    user: User,
+    (Extension(activity), Extension(permit)): (Extension<Activity>, Extension<CallPermit>),
+    RawQuery(query): RawQuery,
+) -> Result<Response, ApiError> {
+    let mut parameters = Parameters::parse(query.as_deref(), now_ms())?;
+    if parameters.query.until_ms == i64::MAX {
+        parameters.query.until_ms = now_ms() + 1;
+    }
+    let running = Running::admit(&state, &user, activity, permit).await?;
+    let work = move |client| {
+        let chart = running.read(client, &parameters, |reader| {
+            chart(reader, &parameters.fields)
+        })?;
+        Ok(Json(chart).into_response())
+    };
+    blocking::spawn(&state, user.0, Box::new(work))?.await
+}
+
+fn now_ms() -> i64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_millis() as i64)
+}
+
+fn invalid(why: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::BAD_REQUEST, why)
+}
+
+impl From<HistoryError> for ApiError {
+    fn from(error: HistoryError) -> Self {
+        let status = match error {
+            HistoryError::Refused(Refusal::Invalid(_)) => StatusCode::BAD_REQUEST,
+            HistoryError::Refused(Refusal::Denied(_)) => StatusCode::FORBIDDEN,
+            HistoryError::Refused(Refusal::NotFound(_)) => StatusCode::NOT_FOUND,
+            HistoryError::Client(_) | HistoryError::Lookup(_) | HistoryError::Output(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+        };
+        Self::new(status, error.to_string())
+    }
+}
