@@ -15,6 +15,7 @@ use clap::builder::NonEmptyStringValueParser;
 use highwater_client::kafka::{Isolation, OffsetSpec};
 
 use super::aliases::TopicArg;
+use super::decoding::Decoding;
 use super::failure::Failure;
 use super::format::Format;
 use super::start_position::{self, StartPosition};
@@ -23,6 +24,7 @@ use handoff::Handoff;
 use printer::Printer;
 use reader::{Offsets, Range, Reader};
 use sink::Sink;
+pub(super) use sink::check_writable;
 use style::{Style, StyleParser};
 
 const EXAMPLES: &str = "\
@@ -30,6 +32,7 @@ Examples:
   highwater consume greetings --offset start            everything, then wait for more
   highwater consume greetings --offset -10 -e           the last 10 of each partition, then stop
   highwater consume orders --since 1h                   the last hour, then wait for more
+  highwater consume orders --since 2h --until 1h -d     an hour, decoded by the registered schemas
   highwater consume orders --offset start -o jsonl -e   one JSON object per line
   highwater consume orders --uncommitted                also aborted and open transactions
   highwater consume orders -g audit --offset start -e   what group audit has not read yet
@@ -54,7 +57,8 @@ pub struct ConsumeArgs {
     bootstrap: Bootstrap,
     #[command(flatten)]
     topic: TopicArg,
-    /// Start position; with --group, of partitions without a committed offset [default: end].
+    /// Start position; with --group, of partitions without a committed offset [default: end; with
+    /// --until, start].
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = start_position::parse)]
     offset: Option<StartPosition>,
     /// Start at an age such as 15m, or at a time such as 2026-11-30T10:00 (UTC unless it has an
@@ -62,6 +66,12 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "TIME", value_parser = start_position::since)]
     #[arg(conflicts_with_all = ["offset", "from_beginning", "share"])]
     since: Option<StartPosition>,
+    /// Exit at the first record of each partition with at least this time, which must have passed.
+    #[arg(long, value_name = "TIME", value_parser = start_position::until, conflicts_with = "share")]
+    until: Option<i64>,
+    /// Show Avro, Protobuf, JSON Schema and Sparkplug B keys and values as JSON.
+    #[arg(short, long)]
+    decode: bool,
     /// Join this consumer group: share the partitions with its members, and commit offsets.
     #[arg(short, long, conflicts_with = "partitions")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -105,7 +115,16 @@ pub struct ConsumeArgs {
 /// See [`Failure`].
 pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     sink::check_writable()?;
-    let default = if args.from_beginning {
+    if args
+        .until
+        .is_some_and(|until_ms| until_ms > start_position::now_ms())
+    {
+        return Err(Failure::usage(
+            "--until is in the future. Times are in UTC unless they have an offset.",
+        ));
+    }
+    let exits = args.exit || args.until.is_some();
+    let default = if args.from_beginning || args.until.is_some() {
         OffsetSpec::Start
     } else {
         OffsetSpec::End
@@ -128,15 +147,25 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     } else {
         args.partitions.clone()
     };
-    let ends = reader.offsets(&wanted, end)?;
-    if is_committed && args.exit {
+    let mut ends = reader.offsets(&wanted, end)?;
+    if let Some(until_ms) = args.until {
+        for (partition, offset) in reader.offsets(&wanted, OffsetSpec::AtTime(until_ms))? {
+            ends.entry(partition)
+                .and_modify(|end| *end = offset.min(*end));
+        }
+    }
+    if is_committed && exits {
         report_open_transactions(&mut reader, args.topic.name(), &wanted)?;
     }
-    let sink = Sink::new(args.output, format, args.topic.name());
+    let client = reader.client.sibling();
+    let decoding = args
+        .decode
+        .then(|| Decoding::new(Box::new(move || Ok(client.sibling()))));
+    let sink = Sink::new(args.output, format, args.topic.name(), decoding);
     let count = args.count.and_then(|count| usize::try_from(count).ok());
     let count = count.unwrap_or(usize::MAX);
     if let Some(group) = &args.share {
-        return share::run(reader, group, sink, count, args.exit.then_some(ends));
+        return share::run(reader, group, sink, count, exits.then_some(ends));
     }
     if let Some(group) = &args.group {
         let member = reader.member_of(group);
@@ -145,14 +174,14 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
             handoff: Arc::new(Handoff::new(sink)),
             start,
             ends,
-            exits_at_end: args.exit,
+            exits_at_end: exits,
             left: count,
             written: Offsets::new(),
         };
         return membership::run(member, printer);
     }
     let positions = reader.start_positions(&wanted, start, &ends)?;
-    let ends = args.exit.then_some(ends);
+    let ends = exits.then_some(ends);
     if copy(&mut reader, Range { positions, ends }, count, sink)? == 0 && count > 0 {
         explain_nothing(start);
     }

@@ -71,6 +71,8 @@ impl fmt::Display for Failure {
     }
 }
 
+impl std::error::Error for Failure {}
+
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {
         let code = match error.kind {
@@ -216,10 +218,13 @@ fn exit_code_for_reason(code: ReasonCode) -> u8 {
 }
 
 impl From<io::Error> for Failure {
-    /// For errors on standard input and output only, such as a closed terminal or pipe.
+    /// For errors on standard input and output only, such as a closed terminal or pipe. A writer may also
+    /// have wrapped a failure of its own.
     fn from(error: io::Error) -> Self {
-        Self::failed(format!(
-            "cannot read the input or write the output: {error}"
-        ))
+        error.downcast().unwrap_or_else(|error| {
+            Self::failed(format!(
+                "cannot read the input or write the output: {error}"
+            ))
+        })
     }
 }

@@ -34,9 +34,9 @@ const KEY: [&str; 2] = ["key", "key_base64"];
 const VALUE: [&str; 2] = ["value", "value_base64"];
 const HEADER_FIELDS: &[&str] = &["key", "key_base64", "value", "value_base64"];
 
-/// `record` of `topic` as JSON.
+/// The fields of `record` of `topic`.
 #[must_use]
-pub fn write(topic: &str, partition: i32, record: &WireRecord) -> Value {
+pub fn write(topic: &str, partition: i32, record: &WireRecord) -> Map<String, Value> {
     let mut fields = Map::new();
     fields.insert("topic".to_owned(), json!(topic));
     fields.insert("partition".to_owned(), json!(partition));
@@ -54,7 +54,7 @@ pub fn write(topic: &str, partition: i32, record: &WireRecord) -> Value {
         "headers".to_owned(),
         record.headers.iter().map(header).collect(),
     );
-    Value::Object(fields)
+    fields
 }
 
 /// Parses one line into a record and, if the line has one, a partition. A record without a
@@ -181,7 +181,7 @@ mod tests {
             key: Bytes::from_static(b"\xc3"),
             value: bytes(b"\"\n"),
         });
-        let line = write("t", 3, &record).to_string();
+        let line = Value::Object(write("t", 3, &record)).to_string();
         assert_eq!(read(line.as_bytes(), 99), Ok((record, Some(3))));
         let empty = WireRecord::new(99, None, None);
         assert_eq!(read(b"{}", 99), Ok((empty, None)));

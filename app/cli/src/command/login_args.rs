@@ -96,13 +96,7 @@ impl LoginArgs {
             }
             return Ok(Some(Sasl::Token { file: file.clone() }));
         }
-        let mechanism = match (self.mechanism, &config.mechanism) {
-            (Some(chosen), _) => chosen,
-            (None, Some(name)) => mechanism(name).map_err(|why| {
-                Failure::usage(format!("sasl.mechanism={name} is not supported: {why}."))
-            })?,
-            (None, None) => default,
-        };
+        let mechanism = self.mechanism(config, default)?;
         if mechanism == Mechanism::OAuthBearer {
             return Err(Failure::usage(
                 "OAUTHBEARER needs a token. Pass it with --token-file FILE.",
@@ -127,6 +121,21 @@ impl LoginArgs {
             user: user.clone(),
             password,
         }))
+    }
+
+    /// The mechanism that is configured, or else `default`.
+    pub(super) fn mechanism(
+        &self,
+        config: &ClientConfig,
+        default: Mechanism,
+    ) -> Result<Mechanism, Failure> {
+        match (self.mechanism, &config.mechanism) {
+            (Some(chosen), _) => Ok(chosen),
+            (None, Some(name)) => mechanism(name).map_err(|why| {
+                Failure::usage(format!("sasl.mechanism={name} is not supported: {why}."))
+            }),
+            (None, None) => Ok(default),
+        }
     }
 
     fn password(&self, user: &str, config: &ClientConfig) -> Result<Secret, Failure> {

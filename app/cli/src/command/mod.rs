@@ -16,6 +16,7 @@ pub mod config;
 mod confirm;
 pub mod consume;
 mod declared;
+mod decoding;
 pub mod demo;
 pub mod doctor;
 pub mod each;
@@ -24,6 +25,7 @@ pub mod failure;
 pub mod format;
 pub mod generate;
 pub mod group;
+mod history;
 mod import;
 mod interrupt;
 pub mod jsonl;
@@ -40,6 +42,7 @@ pub mod produce;
 mod progress;
 pub mod publish;
 pub mod quota;
+mod schema;
 mod scratch;
 pub mod secure;
 pub mod session;
@@ -113,6 +116,11 @@ enum Command {
     Pub(publish::PublishArgs),
     /// Subscribe to MQTT topic filters and print the messages.
     Sub(subscribe::SubscribeArgs),
+    /// Export the stored messages of a range of time as CSV or JSON lines.
+    History(history::HistoryArgs),
+    /// List, show, register, check and delete Avro, Protobuf and JSON schemas.
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
     /// List, set, delete and test the rules that map MQTT topics to Kafka topics.
     #[command(subcommand)]
     Map(map::MapCommand),
@@ -259,6 +267,8 @@ pub fn run(cli: Cli) -> Result<(), Failure> {
         Command::Consume(args) => consume::run(&args),
         Command::Pub(args) => publish::run(&args),
         Command::Sub(args) => subscribe::run(args),
+        Command::History(args) => history::run(args),
+        Command::Schema(command) => schema::run(command),
         Command::Map(command) => map::run(command),
         Command::Bridge(command) => bridge::run(&command),
         Command::Link(command) => link::run(&command),

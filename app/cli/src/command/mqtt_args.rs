@@ -6,7 +6,7 @@ use clap::{ArgAction, Args};
 use highwater_client::login::{Login, Sasl};
 use highwater_client::mqtt::Connection;
 use highwater_protocol_mqtt::{QoS, topic};
-use highwater_sasl::Mechanism;
+use highwater_sasl::{Mechanism, ScramHash};
 
 use super::MQTT;
 use super::bootstrap::{self, Addresses};
@@ -54,6 +54,12 @@ pub(super) struct MqttArgs {
 
 impl MqttArgs {
     pub(super) fn connect(&self) -> Result<Connection, Failure> {
+        let (address, login) = self.resolve()?;
+        self.connect_to(&address, login)
+    }
+
+    /// Combines the options with the client configuration. May prompt for a password.
+    pub(super) fn resolve(&self) -> Result<(Addresses, Login), Failure> {
         let config = self.login.config()?;
         let address = match &self.mqtt {
             Some(address) => address.clone(),
@@ -66,6 +72,36 @@ impl MqttArgs {
         let login = self.login.login(&config, Mechanism::Plain)?;
         address.check_protocol(&login)?;
         check_login(&login)?;
+        Ok((address, login))
+    }
+
+    /// The Kafka listener and the login for it, from the result of [`MqttArgs::resolve`].
+    pub(super) fn for_kafka(
+        &self,
+        address: &Addresses,
+        mut login: Login,
+        given: Option<Addresses>,
+    ) -> Result<(Addresses, Login), Failure> {
+        let config = self.login.config()?;
+        let address = match (given, &self.mqtt) {
+            (Some(given), _) => given,
+            (None, Some(_)) => address.clone().with_port(None),
+            (None, None) => Addresses::configured(&config)?,
+        };
+        if let Some(Sasl::Password { mechanism, .. }) = &mut login.sasl {
+            *mechanism = self
+                .login
+                .mechanism(&config, Mechanism::Scram(ScramHash::Sha256))?;
+        }
+        address.check_protocol(&login)?;
+        Ok((address, login))
+    }
+
+    pub(super) fn connect_to(
+        &self,
+        address: &Addresses,
+        login: Login,
+    ) -> Result<Connection, Failure> {
         let (addr, client_id) = (address.mqtt(&login), self.client_id.as_deref());
         if let Some(id) = client_id.filter(|it| !it.is_empty() && !self.yes) {
             let opened = Connection::open_if_unused(&addr, login.clone(), id, self.keep_alive)?;

@@ -1,5 +1,6 @@
 //! `highwater produce`: writes records from standard input to a topic.
 
+mod encoding;
 mod input;
 mod rounds;
 mod tally;
@@ -19,6 +20,7 @@ use super::lines::{Content, Lines};
 use super::output::{self, Output};
 use super::topic::key_value;
 use crate::units;
+use encoding::{Encoders, SchemaArgs};
 use input::Input;
 use rounds::{Batch, Round};
 use tally::{Resume, Tallies};
@@ -29,6 +31,7 @@ const EXAMPLES: &str = r#"Examples:
   echo hello | highwater produce greetings
   echo 21.5 | highwater produce sensors -k kitchen -H unit=C
   highwater consume orders --offset start -o jsonl -e | highwater produce copy -i jsonl
+  echo '{"id": 17}' | highwater produce orders --schema orders-value
 
 A missing topic is created if auto.create.topics.enable is true.
 
@@ -69,6 +72,8 @@ pub struct ProduceArgs {
     /// Input format.
     #[arg(short, long, value_enum, default_value = "lines")]
     input: Input,
+    #[command(flatten)]
+    schemas: SchemaArgs,
     /// Compression codec.
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Compression,
@@ -133,14 +138,16 @@ impl From<AcksArg> for Acks {
 /// # Errors
 /// See [`Failure`]. The message reports which records were acknowledged before the failure.
 pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
+    let client = args.bootstrap.connect()?;
+    let encoders = args.schemas.encoders(&client)?;
     let mut session = Session {
         args,
-        client: Some(args.bootstrap.connect()?),
+        client: Some(client),
         producer: None,
         checks_records: true,
         tallies: Tallies::default(),
     };
-    let Err(stopped) = session.send_all() else {
+    let Err(stopped) = session.send_all(encoders) else {
         session
             .tallies
             .print(args.topic.name(), args.output, None)?;
@@ -179,7 +186,7 @@ struct Stopped {
 }
 
 impl Session<'_> {
-    fn send_all(&mut self) -> Result<(), Stopped> {
+    fn send_all(&mut self, encoders: Encoders) -> Result<(), Stopped> {
         let mut lines = Lines::of_stdin(match self.args.input {
             Input::Lines | Input::Jsonl => Content::Text,
             Input::Binary => Content::Binary,
@@ -187,7 +194,9 @@ impl Session<'_> {
         let Some(first) = lines.next() else {
             return Ok(());
         };
-        let format = self.args.format(self.producer()?.partition_count());
+        let format = self
+            .args
+            .format(self.producer()?.partition_count(), encoders);
         for round in rounds::collect_ahead(format, first, lines) {
             self.send(round)?;
         }

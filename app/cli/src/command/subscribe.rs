@@ -1,20 +1,25 @@
 //! `highwater sub`: subscribes with MQTT and writes the messages to standard output.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use clap::{Args, ValueEnum};
+use highwater_client::kafka::Client;
 use highwater_client::mqtt::{Cause, Connection, MqttError};
 use highwater_protocol_mqtt::{
     Ack, Packet, Properties, Property, Publish, QoS, ReasonCode, SubAck, Subscribe,
-    SubscribeFilters, SubscriptionOptions,
+    SubscribeFilters, SubscriptionOptions, topic,
 };
+use highwater_schema::{Decoded, Decoder, Message, sparkplug};
 use serde_json::{Map, Value, json};
 
+use super::bootstrap::{self, Addresses};
+use super::decoding::{self, Decoding};
 use super::failure::{Failure, exit};
 use super::mqtt_args::{self, MqttArgs};
-use super::{jsonl, output, start_position};
+use super::{BOOTSTRAP, jsonl, output, start_position};
 use crate::command::terminal;
 use crate::units;
 
@@ -25,6 +30,7 @@ Examples:
   highwater sub sensors/a -n 1 -o payload          the retained or the next payload, then stop
   highwater sub '#' --idle-timeout 2s -o jsonl     with all properties; stop after 2 idle seconds
   highwater sub 'sensors/#' --since 1h             the last hour's messages, then the new ones
+  highwater sub 'spBv1.0/#' --decode               Sparkplug B as JSON
   highwater sub '$presence/#'                      who is online, then each connect and disconnect
 
 A subscription receives the retained messages, then every new message. With --since, it receives
@@ -55,6 +61,18 @@ pub struct SubscribeArgs {
     /// 2026-11-30T10:00 (UTC unless it has an offset), or milliseconds since 1970.
     #[arg(long, value_name = "TIME", value_parser = start_position::replay_start)]
     since: Option<String>,
+    /// With --since: omit the messages from this time on, and exit once it has passed and all stored ones
+    /// have arrived.
+    #[arg(long, value_name = "TIME", value_parser = start_position::until, requires = "since")]
+    until: Option<i64>,
+    /// Show Avro, Protobuf, JSON Schema and Sparkplug B payloads as JSON.
+    #[arg(short, long)]
+    decode: bool,
+    /// The Kafka listener from which --decode gets schemas and earlier birth messages, with the same login
+    /// [default: from --client-config, or the MQTT host with port 9092].
+    #[arg(short, long, value_name = "HOST:PORT", env = BOOTSTRAP, hide_env_values = true)]
+    #[arg(value_parser = bootstrap::parse)]
+    bootstrap: Option<Addresses>,
     /// Maximum quality of service: 0, 1 or 2.
     #[arg(short, long, default_value = "1", value_parser = mqtt_args::qos)]
     qos: QoS,
@@ -76,9 +94,10 @@ impl SubscribeArgs {
         let Some(since) = &self.since else {
             return Ok(filter.to_owned());
         };
+        let notify = if self.until.is_some() { ",notify" } else { "" };
         let replay = match filter.split_once('/') {
             Some(("$share" | "$replay", _)) => Err("remove its $share or $replay prefix"),
-            _ => mqtt_args::topic_filter(&format!("$replay/{since}/{filter}")),
+            _ => mqtt_args::topic_filter(&format!("$replay/{since}{notify}/{filter}")),
         };
         replay.map_err(|reason| {
             Failure::usage(format!(
@@ -105,15 +124,38 @@ enum Style {
 /// See [`Failure`].
 pub fn run(mut args: SubscribeArgs) -> Result<(), Failure> {
     args.filters.append(&mut args.filter_options);
-    let filters = args.filters.iter().map(|filter| args.subscription(filter));
+    let births = args
+        .filters
+        .iter()
+        .filter(|_| args.decode)
+        .filter_map(|filter| sparkplug::birth_filter(filter));
+    let births = BTreeSet::from_iter(births.filter(|birth| !args.filters.contains(birth)));
+    let filters = args
+        .filters
+        .iter()
+        .chain(&births)
+        .map(|filter| args.subscription(filter));
     let filters = filters.collect::<Result<Vec<_>, _>>()?;
+    let (address, login) = args.mqtt.resolve()?;
+    let kafka = args.decode.then(|| {
+        args.mqtt
+            .for_kafka(&address, login.clone(), args.bootstrap.clone())
+    });
+    let decoding = kafka.transpose()?.map(|(address, login)| {
+        Decoding::new(Box::new(move || {
+            Ok(Client::connect(&address.list(), &login)?)
+        }))
+    });
     let mut subscriber = Subscriber {
         args: &args,
-        connection: args.mqtt.connect()?,
+        connection: args.mqtt.connect_to(&address, login)?,
         out: BufWriter::with_capacity(1 << 16, terminal::raw_stdout()),
         received_count: 0,
         is_live: false,
         idle_since: None,
+        decoding,
+        births,
+        replaying: filters[..args.filters.len()].iter().cloned().collect(),
     };
     subscriber.subscribe(&filters)?;
     let received = subscriber.receive_all();
@@ -132,6 +174,11 @@ struct Subscriber<'a> {
     is_live: bool,
     /// The time of SUBACK or of the last message after it. `None` until SUBACK.
     idle_since: Option<Instant>,
+    decoding: Option<Decoding>,
+    /// The further filters for the Sparkplug birth messages that `decoding` needs. They may be rejected.
+    births: BTreeSet<String>,
+    /// With `--until`, the subscriptions whose stored messages have not all arrived.
+    replaying: BTreeSet<String>,
 }
 
 impl Subscriber<'_> {
@@ -156,17 +203,28 @@ impl Subscriber<'_> {
             if !self.connection.has_packet() {
                 self.out.flush()?;
             }
+            let left_ms = self
+                .args
+                .until
+                .filter(|_| self.replaying.is_empty())
+                .map(|ms| ms - start_position::now_ms());
+            let end =
+                left_ms.map(|ms| Instant::now() + Duration::from_millis(ms.max(0).unsigned_abs()));
+            if left_ms.is_some_and(|ms| ms <= 0) {
+                break;
+            }
             // Messages may precede SUBACK (MQTT 5, 3.8.4).
-            let packet = match self.idle_since {
-                None => Some(self.connection.response(&mut buffer)?),
-                Some(since) => {
-                    let deadline = idle_timeout.map(|limit| since + Duration::from_secs(limit));
-                    self.connection.receive(&mut buffer, deadline)?
-                }
+            let Some(since) = self.idle_since else {
+                let packet = self.connection.response(&mut buffer)?;
+                self.handle(&packet)?;
+                continue;
             };
-            match packet {
+            let idle_end = idle_timeout.map(|limit| since + Duration::from_secs(limit));
+            let deadline = idle_end.into_iter().chain(end).min();
+            match self.connection.receive(&mut buffer, deadline)? {
                 Some(packet) => self.handle(&packet)?,
-                None => return self.after_idle_timeout(),
+                None if deadline == idle_end => return self.after_idle_timeout(),
+                None => {}
             }
         }
         Ok(())
@@ -196,7 +254,7 @@ impl Subscriber<'_> {
         let response = match packet {
             Packet::Publish(_) if self.has_reached_count() => None,
             Packet::Publish(publish) => {
-                self.write(publish)?;
+                self.receive(publish)?;
                 match publish.qos {
                     QoS::AtMostOnce => None,
                     QoS::AtLeastOnce => Some(Packet::PubAck(ack(publish.packet_id))),
@@ -220,7 +278,7 @@ impl Subscriber<'_> {
     fn is_expected(&self, suback: &SubAck<'_>) -> bool {
         self.idle_since.is_none()
             && suback.packet_id == SUBSCRIBE_ID
-            && suback.reasons.len() == self.args.filters.len()
+            && suback.reasons.len() == self.args.filters.len() + self.births.len()
     }
 
     fn on_suback(&mut self, suback: &SubAck<'_>) -> Result<(), MqttError> {
@@ -238,7 +296,36 @@ impl Subscriber<'_> {
         Ok(())
     }
 
-    fn write(&mut self, publish: &Publish<'_>) -> io::Result<()> {
+    fn receive(&mut self, publish: &Publish<'_>) -> io::Result<()> {
+        let (args, name) = (self.args, publish.topic);
+        if args.until.is_some() && name == "$replay/end" {
+            self.replaying
+                .remove(&*String::from_utf8_lossy(publish.payload));
+            return Ok(());
+        }
+        let time_ms = timestamp_of(publish);
+        if args.until.is_some_and(|until_ms| time_ms >= Some(until_ms)) {
+            return Ok(());
+        }
+        let Some(decoding) = &mut self.decoding else {
+            return self.write(publish, &Decoded::Plain);
+        };
+        let is_guid = |property| matches!(property, Property::UserProperty(key, _) if Decoder::is_guid_header(key.as_bytes()));
+        let decoded = decoding.value(Message {
+            name: name.as_bytes(),
+            time_ms: time_ms.unwrap_or_else(start_position::now_ms),
+            has_guid: publish.properties.into_iter().any(is_guid),
+            value: publish.payload,
+        })?;
+        let matches = |filter: &String| topic::matches(filter, name);
+        if self.births.iter().any(matches) && !args.filters.iter().any(matches) {
+            return Ok(());
+        }
+        self.write(publish, &decoded)
+    }
+
+    fn write(&mut self, publish: &Publish<'_>, decoded: &Decoded) -> io::Result<()> {
+        let payload = decoding::shown(decoded, publish.payload);
         if !self.is_live && user_property(publish, "$replay.live") == Some("true") {
             self.is_live = true;
             self.out.flush()?;
@@ -250,10 +337,12 @@ impl Subscriber<'_> {
                     write!(self.out, "{time} ")?;
                 }
                 write!(self.out, "{} ", terminal::printable(publish.topic))?;
-                self.out.write_all(publish.payload)?;
+                self.out.write_all(payload)?;
             }
-            Style::Payload => self.out.write_all(publish.payload)?,
-            Style::Jsonl => write!(self.out, "{}", to_json(publish))?,
+            Style::Payload => self.out.write_all(payload)?,
+            Style::Jsonl => self.out.write_all(
+                decoding::json_with(fields_of(publish), &[("payload", decoded)]).as_bytes(),
+            )?,
         }
         self.received_count += 1;
         self.idle_since = self.idle_since.map(|_| Instant::now());
@@ -268,15 +357,20 @@ fn user_property<'a>(publish: &Publish<'a>, name: &str) -> Option<&'a str> {
     })
 }
 
+/// The timestamp of a replayed message.
+fn timestamp_of(publish: &Publish<'_>) -> Option<i64> {
+    user_property(publish, "$replay.timestamp")?.parse().ok()
+}
+
 /// The time of a replayed message, as in RFC 3339. A Kafka producer can set one beyond that range.
 fn time_of(publish: &Publish<'_>) -> Option<String> {
-    let ms: i64 = user_property(publish, "$replay.timestamp")?.parse().ok()?;
+    let ms = timestamp_of(publish)?;
     let time = jiff::Timestamp::from_millisecond(ms);
     Some(time.map_or_else(|_| ms.to_string(), |it| format!("{it:.3}")))
 }
 
 /// A message as JSON. Absent properties are omitted, except for `user_properties`.
-fn to_json(publish: &Publish<'_>) -> Value {
+fn fields_of(publish: &Publish<'_>) -> Map<String, Value> {
     let mut fields = Map::new();
     fields.extend(time_of(publish).map(|it| ("time".to_owned(), json!(it))));
     fields.insert("topic".to_owned(), json!(publish.topic));
@@ -304,5 +398,5 @@ fn to_json(publish: &Publish<'_>) -> Value {
         fields.insert(name.to_owned(), value);
     }
     fields.insert("user_properties".to_owned(), json!(user_properties));
-    Value::Object(fields)
+    fields
 }

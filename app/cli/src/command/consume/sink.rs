@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_protocol_kafka::batch::WireRecord;
 use highwater_real_runtime::time;
+use highwater_schema::{Decoded, Decoder, Message};
 
+use super::super::decoding::{self, Decoding};
 use super::super::failure::Failure;
 use super::super::format::{self, Format};
 use super::super::jsonl;
@@ -29,7 +31,7 @@ extern "C" fn inspect_stdout() {
 
 /// Fails if standard output is closed or read-only. [`io::Stdout`] reports writes to either as
 /// successful, and their records would be committed.
-pub(super) fn check_writable() -> Result<(), Failure> {
+pub(crate) fn check_writable() -> Result<(), Failure> {
     if IS_UNWRITABLE.load(Ordering::Relaxed) {
         Err(Failure::failed(
             "standard output is closed or not writable. To discard the records, redirect it to \
@@ -47,10 +49,16 @@ pub(super) struct Sink {
     topic: String,
     out: BufWriter<io::Stdout>,
     count: u64,
+    decoding: Option<Decoding>,
 }
 
 impl Sink {
-    pub(super) fn new(style: Style, format: Option<Format>, topic: &str) -> Self {
+    pub(super) fn new(
+        style: Style,
+        format: Option<Format>,
+        topic: &str,
+        decoding: Option<Decoding>,
+    ) -> Self {
         let out = BufWriter::with_capacity(1 << 16, terminal::raw_stdout());
         Self {
             style,
@@ -58,12 +66,44 @@ impl Sink {
             topic: topic.to_owned(),
             out,
             count: 0,
+            decoding,
         }
     }
 
     pub(super) fn write(&mut self, partition: i32, record: &WireRecord) -> io::Result<()> {
+        let Some(decoding) = &mut self.decoding else {
+            return self.put(partition, record, &[]);
+        };
+        let name = record.key.as_deref().unwrap_or_default();
+        let key = decoding.key(name)?;
+        let value = decoding.value(Message {
+            name,
+            time_ms: record.timestamp,
+            has_guid: record
+                .headers
+                .iter()
+                .any(|header| Decoder::is_guid_header(&header.key)),
+            value: record.value.as_deref().unwrap_or_default(),
+        })?;
+        let mut shown = record.clone();
+        for (bytes, decoded) in [(&mut shown.key, &key), (&mut shown.value, &value)] {
+            if let Decoded::Json { text, .. } = decoded {
+                *bytes = Some(text.clone().into());
+            }
+        }
+        self.put(partition, &shown, &[("key", &key), ("value", &value)])
+    }
+
+    /// `decoded` is empty without `--decode`.
+    fn put(
+        &mut self,
+        partition: i32,
+        record: &WireRecord,
+        decoded: &[(&str, &Decoded)],
+    ) -> io::Result<()> {
         let first = self.count == 0;
         self.count += 1;
+        let json = || decoding::json_with(jsonl::write(&self.topic, partition, record), decoded);
         if let Some(format) = &self.format {
             return format.write(&mut self.out, &self.topic, partition, record);
         }
@@ -72,11 +112,10 @@ impl Sink {
                 self.out.write_all(record.value.as_deref().unwrap_or(b""))?;
                 self.out.write_all(b"\n")
             }
-            Style::Jsonl => writeln!(self.out, "{}", jsonl::write(&self.topic, partition, record)),
+            Style::Jsonl => writeln!(self.out, "{}", json()),
             Style::Json => {
                 let before = if first { "[\n" } else { ",\n" };
-                let json = jsonl::write(&self.topic, partition, record);
-                write!(self.out, "{before}  {json}")
+                write!(self.out, "{before}  {}", json())
             }
             Style::Table => {
                 if first {

@@ -9,6 +9,7 @@ use highwater_record::partition_for_key;
 
 use super::super::jsonl;
 use super::ProduceArgs;
+use super::encoding::Encoders;
 
 /// The input format.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -30,11 +31,12 @@ pub(super) struct Format {
     partition: Option<i32>,
     same_partition: bool,
     partition_count: usize,
+    encoders: Encoders,
 }
 
 impl ProduceArgs {
     /// The format for a topic with `partition_count` partitions.
-    pub(super) fn format(&self, partition_count: usize) -> Format {
+    pub(super) fn format(&self, partition_count: usize, encoders: Encoders) -> Format {
         let header = |(name, value): &(String, String)| WireHeader {
             key: name.clone().into(),
             value: Some(value.clone().into()),
@@ -47,6 +49,7 @@ impl ProduceArgs {
             partition: self.partition,
             same_partition: self.same_partition,
             partition_count,
+            encoders,
         }
     }
 }
@@ -56,7 +59,9 @@ impl Format {
     pub(super) fn skips(&self, line: &[u8]) -> bool {
         match self.input {
             Input::Jsonl => line.trim_ascii().is_empty(),
-            Input::Lines => line.is_empty() && self.key_separator.is_some(),
+            Input::Lines => {
+                line.is_empty() && (self.key_separator.is_some() || self.encoders.encodes_values())
+            }
             Input::Binary => false,
         }
     }
@@ -67,6 +72,10 @@ impl Format {
     /// # Errors
     /// A message that describes why the line is invalid.
     pub(super) fn record(&self, line: Bytes, round_no: usize) -> Result<(WireRecord, i32), String> {
+        let (line, documents) = match self.input {
+            Input::Jsonl => self.encoders.split(line),
+            Input::Lines | Input::Binary => (line, Default::default()),
+        };
         let (mut record, named) = match self.input {
             Input::Jsonl => jsonl::read(&line, now_ms())
                 .map_err(|why| format!("{why}\n{}", jsonl::EXAMPLE_LINE))?,
@@ -75,6 +84,7 @@ impl Format {
         if self.key.is_some() {
             record.key.clone_from(&self.key);
         }
+        self.encoders.encode(&mut record, documents)?;
         record.headers.extend_from_slice(&self.headers);
         let chosen = self.partition.or(named.filter(|_| self.same_partition));
         let partition = chosen.unwrap_or_else(|| match &record.key {
