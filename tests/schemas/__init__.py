@@ -1,0 +1,1 @@
+"""The schema registry, decoding and the history, with real clients."""
