@@ -6,7 +6,13 @@ import { bytes, clock, count, plural, ranges, shortTimestamp, timestamp } from "
 import { RecordReader } from "../record_reader.js";
 import { linkHere, navigate, param, route } from "../router.js";
 import { query } from "../store.js";
-import { originChip, preview, protocolSections, valueSection } from "../ui/record.js";
+import {
+  narrowPreview,
+  originChip,
+  preview,
+  protocolSections,
+  valueSection,
+} from "../ui/record.js";
 import { tableFrame } from "../ui/table.js";
 import { panel, panelLink, split } from "../ui/panel.js";
 import { apiMessage, emptyState, failure, notice, pending, skeleton } from "../ui/widgets.js";
@@ -184,7 +190,7 @@ function recordRow({ key, record }) {
     h("td.number", { "data-label": "Partition" }, record.partition),
     h("td.number", { "data-label": "Offset" }, count(record.offset)),
     h("td.optional", originChip(record)),
-    h("td.key.excerpt", { "data-label": "Key" }, h("code", preview(record.kafka.key))),
+    h("td.key.excerpt", { "data-label": "Key" }, h("code", narrowPreview(record.kafka.key))),
     h("td.wide.excerpt", { "data-label": "Value" }, h("code", preview(record.value))),
     h("td.number.optional.muted", record.value && bytes(record.value.len)),
   );

@@ -4,7 +4,7 @@ import { hexDump, indentJson, isJson, toArray, toHex, toText } from "../bytes.js
 import { block, h } from "../dom.js";
 import * as format from "../format.js";
 import { choice } from "../router.js";
-import { chip, copyButton, iconButton, properties, segments } from "./widgets.js";
+import { apiMessage, chip, copyButton, iconButton, properties, segments } from "./widgets.js";
 
 const PREVIEW_LEN = 200;
 // Browsers take seconds to lay out more than this. The download has all bytes.
@@ -20,8 +20,41 @@ const FORMATS = [
 // Formatting a large value is too slow to repeat on each redraw.
 const formatted = new WeakMap();
 
-/** The start of BYTES on one line; binary data is in hex. */
+/** The start of BYTES on one line: their decoded JSON, their text, or else hex. */
 export function preview(bytes, lenMax = PREVIEW_LEN) {
+  const label = schemaChip(bytes);
+  const content = rawPreview(bytes?.decoded ? decodedText(bytes) : bytes, lenMax);
+  return [label, label && " ", content];
+}
+
+/** A preview for a narrow column, in which a leading label would leave no room for the content. */
+export const narrowPreview = (bytes) => preview(bytes).toReversed();
+
+/** A preview, and below it the bytes of what is decoded, or the reason why it is not. */
+export function explained(bytes, lenMax = PREVIEW_LEN) {
+  return [
+    h("code", preview(bytes, lenMax)),
+    bytes?.decoded &&
+      h("details", h("summary.muted", "Bytes"), h("code", rawPreview(bytes, TEXT_LEN_MAX))),
+    undecodedRemark(bytes),
+  ];
+}
+
+function decodedText({ decoded: { json, is_truncated } }) {
+  return { len: json.length, text: json, is_truncated };
+}
+
+function schemaChip(bytes) {
+  if (bytes?.undecoded) return chip("not decoded", "warn", bytes.undecoded);
+  const { format: name, schema_id: id } = bytes?.decoded ?? {};
+  return name && (id == null ? chip(name) : chip(`${name} #${id}`, "neutral", `Schema id ${id}`));
+}
+
+function undecodedRemark(bytes) {
+  return bytes?.undecoded && h("p.remark", apiMessage(`Shown as bytes: ${bytes.undecoded}`));
+}
+
+function rawPreview(bytes, lenMax) {
   if (bytes == null) return h("span.absent", "null");
   if (bytes.len === 0) return h("span.absent", "empty");
   if (bytes.text != null) {
@@ -51,30 +84,33 @@ export function valueSection(record, loadAction) {
       h("pre.payload", h("span.absent", "null (a tombstone)")),
     );
   }
-  if (!formatted.has(value)) formatted.set(value, { isJson: isJson(value) });
+  const json = value.decoded ? decodedText(value) : value;
+  if (!formatted.has(value)) formatted.set(value, { isJson: isJson(json) });
   const cache = formatted.get(value);
-  const detected = cache.isJson ? "json" : value.text != null ? "text" : "hex";
+  const detected = cache.isJson || value.decoded ? "json" : value.text != null ? "text" : "hex";
   const current = choice("format", [detected, ...FORMATS.map(([name]) => name)]);
-  cache[current] ??= payload(value, current, cache.isJson);
+  const shown = current === "json" ? json : value;
+  const fileName = `${record.partition}-${record.offset}.${shown === value ? "bin" : "json"}`;
+  cache[current] ??= payload(shown, current, cache.isJson);
   return h(
     "section.part",
     h(
       "header",
       h("h3", "Value"),
       h("span.muted", format.bytes(value.len)),
+      schemaChip(value),
       h(
         "div.actions",
         segments("format", current, FORMATS),
-        !value.is_truncated && [
-          value.text != null && copyButton(value.text, "Copy the value"),
-          iconButton("download", "Download the value", () =>
-            download(value, `${record.partition}-${record.offset}`),
-          ),
+        !shown.is_truncated && [
+          shown.text != null && copyButton(shown.text, "Copy the value"),
+          iconButton("download", "Download the value", () => saveFile(toArray(shown), fileName)),
         ],
       ),
     ),
     cache[current],
-    value.is_truncated && h("p.remark", "Only the start of the value is shown. ", loadAction),
+    undecodedRemark(value),
+    shown.is_truncated && h("p.remark", "Only the start of the value is shown. ", loadAction),
   );
 }
 
@@ -134,10 +170,11 @@ function payload(value, name, isValidJson) {
   return pre(parts.map(([kind, part]) => h("span", { class: `json-${kind}` }, block(part))));
 }
 
-function download(value, name) {
+/** Saves a Blob or an array of bytes among the browser's downloads. */
+export function saveFile(content, name) {
   // With this type, the browser never renders the bytes as a document of the console's origin.
-  const url = URL.createObjectURL(new Blob([toArray(value)], { type: "application/octet-stream" }));
-  Object.assign(document.createElement("a"), { href: url, download: `${name}.bin` }).click();
+  const url = URL.createObjectURL(new Blob([content], { type: "application/octet-stream" }));
+  Object.assign(document.createElement("a"), { href: url, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }
 
@@ -159,7 +196,7 @@ function pairs(items) {
 
 function kafkaView({ partition, offset, timestamp_ms, kafka }) {
   return properties([
-    ["Key", code(whole(kafka.key))],
+    ["Key", explained(kafka.key, TEXT_LEN_MAX)],
     ["Position", `partition ${partition}, offset ${format.count(offset)}`],
     [
       "Timestamp",
