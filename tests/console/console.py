@@ -122,7 +122,7 @@ class Console(Browser):
         assert not any(word in text for word in ("undefined", "NaN", "[object ")), text
 
         def is_expected(entry):
-            is_api_response = entry.get("source") == "network" and entry.get("url", "").startswith(f"{self.base}api/")
+            is_api_response = entry.get("source") == "network" and entry.get("url", "").startswith((f"{self.base}api/", f"{self.base}registry/"))
             statuses = EXPECTED_STATUSES + (REJECTED_CHANGE_STATUSES if "/api/admin/" in entry.get("url", "") else ())
             return is_api_response and any(f"status of {status}" in entry["text"] for status in statuses)
 

@@ -39,9 +39,14 @@ export function watchLogin(listener) {
 }
 
 /** The body of the response to `GET api/PATH`. Throws ApiError, also if `signal` aborts. */
-export function get(path, params = {}, signal = null) {
-  const signals = [AbortSignal.timeout(GET_TIMEOUT_MS), signal].filter(Boolean);
+export function get(path, params = {}, signal = null, timeoutMs = GET_TIMEOUT_MS) {
+  const signals = [AbortSignal.timeout(timeoutMs), signal].filter(Boolean);
   return request(path + queryString(params), { signal: AbortSignal.any(signals) });
+}
+
+/** Like `get` without a timeout, and returns the complete body as a Blob. */
+export function getFile(path, params, signal) {
+  return request(path + queryString(params), { signal }, true);
 }
 
 /** The body of the response to `POST api/PATH`. Throws ApiError. */
@@ -67,14 +72,16 @@ export async function logOut() {
   onLoginChange({});
 }
 
-async function request(path, options) {
+async function request(path, options, isFile = false) {
   const token = storage.getItem(TOKEN_KEY);
   const headers = { ...options.headers, ...(token && { Authorization: `Bearer ${token}` }) };
   let response, text;
   try {
     response = await fetch(`api/${path}`, { ...options, headers, cache: "no-store" });
+    if (isFile && response.ok) return await response.blob();
     text = await response.text();
   } catch {
+    if (isFile && response) throw new ApiError(0, "The transfer broke off before its end.");
     throw new ApiError(0, "The broker that serves this console does not respond.");
   }
   if (response.status === 401 && path !== "login" && token === storage.getItem(TOKEN_KEY)) {
@@ -86,7 +93,7 @@ async function request(path, options) {
   if (response.ok && body) return body;
   throw new ApiError(
     response.status,
-    body?.error ?? `Unexpected response (HTTP ${response.status}).`,
+    body?.error ?? body?.message ?? `Unexpected response (HTTP ${response.status}).`,
     body?.code,
   );
 }
@@ -109,8 +116,13 @@ export function parseJson(text) {
   }
 }
 
-/** Like JSON.stringify, and writes a BigInt as an integer. */
+/** A JSON document that is sent as it was typed. It must be valid. */
+export class JsonText extends String {}
+
+/** Like JSON.stringify, and writes a BigInt as an integer and a JsonText unchanged. */
 export function toJson(value) {
-  const mark = (_, part) => (typeof part === "bigint" ? { $integer: String(part) } : part);
-  return JSON.stringify(value, mark).replace(/\{"\$integer":"(-?\d+)"\}/g, "$1");
+  const texts = [];
+  const isRaw = (part) => typeof part === "bigint" || part instanceof JsonText;
+  const mark = (_, part) => (isRaw(part) ? { $raw: texts.push(String(part)) - 1 } : part);
+  return JSON.stringify(value, mark).replace(/\{"\$raw":(\d+)\}/g, (_, index) => texts[index]);
 }

@@ -1,10 +1,11 @@
 // The form that writes one record, as a Kafka producer or as an MQTT client.
 
-import { post } from "../api.js";
+import { JsonText, post } from "../api.js";
 import { toInput } from "../bytes.js";
 import { h, redraw } from "../dom.js";
 import { sentence } from "../format.js";
 import { choice, link, navigate, param } from "../router.js";
+import { query } from "../store.js";
 import { icon } from "../ui/icons.js";
 import { iconButton, notice, segments, select } from "../ui/widgets.js";
 
@@ -13,6 +14,7 @@ const ENCODINGS = [
   ["hex", "Hex"],
   ["base64", "Base64"],
 ];
+const SUBJECTS_INTERVAL_MS = 10_000;
 const QOS_LEVELS = [
   [0, "0: at most once"],
   [1, "1: at least once"],
@@ -42,6 +44,14 @@ export function publishForm(topic, onPublished) {
       written: null,
     };
   }
+  const registry = query(
+    "../registry/subjects",
+    {},
+    { intervalMs: SUBJECTS_INTERVAL_MS, isBackground: true },
+  );
+  const subjects = registry.data ?? [];
+  for (const part of registry.data ? ["key", "value"] : [])
+    draft[`${part}Subject`] ??= subjects.find((name) => name === `${topic.name}-${part}`) ?? "";
   const hasMqtt = mayPublishMqtt(topic);
   const isMqtt = hasMqtt && choice("publish", ["kafka", "mqtt"]) === "mqtt";
   if (isMqtt && draft.encoding === "null") draft.encoding = "text";
@@ -57,22 +67,27 @@ export function publishForm(topic, onPublished) {
         ["mqtt", "As an MQTT client"],
         ["kafka", "As a Kafka producer"],
       ]),
-    isMqtt ? mqttFields() : kafkaFields(topic),
+    isMqtt ? mqttFields() : [kafkaFields(topic), schemaFields("key", "Key", subjects)],
+    schemaFields("value", isMqtt ? "Payload" : "Value", subjects),
+    registry.error &&
+      notice("warn", `Schemas cannot be listed. ${sentence(registry.error.message)}`),
     h(
       "div.field",
       h(
         "div.line",
         h("label", { for: "value" }, isMqtt ? "Payload" : "Value"),
-        select(
-          { ...bind(draft, "encoding"), class: "small", "aria-label": "Encoding" },
-          isMqtt ? ENCODINGS : [...ENCODINGS, ["null", "Null (tombstone)"]],
-        ),
+        draft.valueSubject
+          ? h("span.muted", "as JSON")
+          : select(
+              { ...bind(draft, "encoding"), class: "small", "aria-label": "Encoding" },
+              isMqtt ? ENCODINGS : [...ENCODINGS, ["null", "Null (tombstone)"]],
+            ),
       ),
       h("textarea", {
         ...bind(draft, "value"),
         id: "value",
         rows: 7,
-        disabled: draft.encoding === "null",
+        disabled: draft.encoding === "null" && !draft.valueSubject,
       }),
     ),
     pairFields(isMqtt ? "user property" : "header"),
@@ -130,6 +145,20 @@ function kafkaFields(topic) {
         ...topic.partitions.map(({ partition }) => [partition, partition]),
       ]),
     ),
+  );
+}
+
+// `part` is "key" or "value". A chosen subject stays in the list if it is deleted meanwhile.
+function schemaFields(part, label, subjects) {
+  const subject = draft[`${part}Subject`];
+  const names = [...new Set(subject ? [...subjects, subject] : subjects)];
+  if (names.length === 0) return null;
+  const options = [["", "None"], ...names.map((name) => [name, name])];
+  const message = { ...bind(draft, `${part}Message`), placeholder: "The first" };
+  return h(
+    "div.fields",
+    h("label.field.grow", `${label} schema`, select(bind(draft, `${part}Subject`), options)),
+    subject && h("label.field.grow", "Message, if Protobuf", h("input", message)),
   );
 }
 
@@ -202,8 +231,20 @@ function pairFields(noun) {
   );
 }
 
+// The INPUT that encodes the key or the value with its subject, or null if it has none.
+function schemaInput(form, part) {
+  const [subject, message] = [form[`${part}Subject`], form[`${part}Message`]?.trim() || undefined];
+  if (!subject) return null;
+  try {
+    JSON.parse(form[part]);
+  } catch (cause) {
+    throw new Error(`With a schema, the ${part} must be JSON: ${cause.message}`, { cause });
+  }
+  return { schema: { subject, message, json: new JsonText(form[part]) } };
+}
+
 function send(form, isMqtt) {
-  const value = toInput(form.value, form.encoding);
+  const value = schemaInput(form, "value") ?? toInput(form.value, form.encoding);
   if (isMqtt) {
     return post("mqtt/publish", {
       topic: form.mqttTopic,
@@ -217,7 +258,7 @@ function send(form, isMqtt) {
   return post("records", {
     topic: form.topic,
     partition: form.toPartition === "" ? undefined : Number(form.toPartition),
-    key: form.key === "" ? null : { text: form.key },
+    key: form.key === "" ? null : (schemaInput(form, "key") ?? { text: form.key }),
     value,
     headers: form.pairs.map((pair) => ({ key: pair.pairKey, value: { text: pair.pairValue } })),
   });
