@@ -1,6 +1,7 @@
-"""The topic tree of devices that only publish."""
+"""The topic tree of devices that only publish, with their decoded messages and their charts."""
 
 import json
+import time
 
 from harness.browser import TIMEOUT
 from harness.checks import eventually
@@ -9,6 +10,10 @@ from .test_admin import admin_password, basic
 from .test_login import log_in
 
 NAME_COUNT = 1_000_000
+SCHEMA = {"type": "record", "name": "Meter", "fields": [{"name": "z", "type": "long"}, {"name": "a", "type": "int"}]}
+BREAK_NEXT_DOWNLOAD = """(original => fetch = (url, options) => url.includes('history/messages')
+    ? (fetch = original, new Response(new ReadableStream({ start: body => body.enqueue(Uint8Array.of(10)), pull: body => body.error() })))
+    : original(url, options))(fetch.bind(window)), 0"""
 
 
 def prepare(brokers):
@@ -51,6 +56,61 @@ def test_a_device_that_only_publishes_appears_with_its_latest_message(tab, broke
     for one in topic["partitions"]:
         brokers.run("topic", "delete-records", "mqtt.messages", "-p", one["partition"], "--before", "end", "--yes")
     tab.rows(lambda rows: messages(rows) == [("home", "", "0", "1"), ("lamp", "on", "0", "1")])
+
+
+def test_json_is_published_with_a_schema_and_shown_decoded(tab, brokers):
+    (path := brokers.directory / "meter.avsc").write_text(json.dumps(SCHEMA))
+    brokers.run("topic", "create", "meters", "-p", 1)
+    for subject in ("meters-key", "meters-value"):
+        brokers.run("schema", "register", subject, path)
+    tab.go("/topic", name="meters", tab="messages", publish="kafka")
+    tab.sees("as JSON", within=".publish")
+    tab.fill("key", '{"z": 1, "a": 2}')
+    for value, shown in [("{", "the value must be JSON"), (f'{{"a": 3, "z": {2**63 - 1}}}', f'"z": {2**63 - 1},\n  "a": 3')]:
+        tab.fill("value", value)
+        tab.activate(".publish [type=submit]")
+        tab.sees(shown, within=".panel")
+    tab.sees('Avro #1 {"z":1,"a":2}', "00 00 00 00 01 02 04", within=".as-kafka")
+    tab.activate("[data-value=hex]")
+    tab.sees("00 00 00 00 01 fe ff", within=".payload")
+
+    tab.go("/topic", name="mqtt.messages", tab="messages", publish="mqtt")
+    tab.enter(mqttTopic="meter", valueSubject="meters-value", value='{"z": 7, "a": 8}')
+    tab.activate(".publish [type=submit]")
+    tab.sees('"z": 7', within=".payload")
+    brokers.run("pub", "meter", "-q", 1, text="\0\0\0\0\1\2")
+    tab.go("/mqtt/tree", path="meter")
+    tab.sees('Avro #1 {"z":7,"a":8}', "not decoded 00 00 00 00 01 02", "Shown as bytes: ", within=".history")
+    tab.sees("2 of 2 series", "1 without a number", "At least one message is not decoded", within=".numbers")
+
+
+def test_a_filter_has_a_chart_with_gaps_and_a_download_that_is_whole_or_fails(tab, brokers):
+    start_ms = int(time.time() - 3000) * 1000
+    readings = [(minute, value) for minute in [*range(5), *range(20, 25)] for value in (-minute, minute)]
+    records = [{"key": "plant/a", "value": str(value), "timestamp": start_ms + 60_000 * minute} for minute, value in readings]
+    brokers.produce("mqtt.messages", [*records, {"key": "plant/b", "value": '{"rpm": 900}'}, {"key": "plant/c", "value": "on"}])
+    tab.go("/mqtt/tree", path="plant/+")
+    tab.sees("22 messages", "plant/a value-24 to 24", "plant/b rpm900", within=".numbers")
+    tab.click(".numbers li:last-child input")
+    (line,) = tab.until("[...document.querySelectorAll('.mean')].map(path => path.getAttribute('d'))", lambda lines: len(lines) == 1)
+    assert (line.count("M"), line.count("L")) == (2, 8), line
+
+    saved = brokers.directory / "downloads"
+    tab.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(saved))
+    tab.evaluate(BREAK_NEXT_DOWNLOAD)
+    tab.activate("#jsonl")
+    tab.sees("no file was saved. The transfer broke off")
+    tab.activate("#csv")
+    eventually((saved / "history.csv").exists, "the download", TIMEOUT)
+    assert [(file.name, len(file.read_text().splitlines())) for file in saved.iterdir()] == [("history.csv", 23)]
+
+    tab.choose("range", "15m")
+    tab.sees("2 messages", "0 of 1 series", within=".numbers")
+    tab.choose("range", "custom")
+    tab.choose("until", "2020-01-01T00:00")
+    tab.sees("must be after its start")
+    tab.go("/mqtt/tree", path="plant/c")
+    tab.sees("No numbers were found")
 
 
 def test_of_a_million_names_the_most_recent_are_shown(tab, brokers):

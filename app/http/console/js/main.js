@@ -11,6 +11,7 @@ import { groupPage, groupsPage } from "./pages/groups.js";
 import { linksPage } from "./pages/links.js";
 import { loginPage } from "./pages/login.js";
 import { closeMessages, closeMessagesUnlessShown, reloadMessages } from "./pages/messages.js";
+import { discardDownload } from "./pages/mqtt_chart.js";
 import { mqttTreePage } from "./pages/mqtt_tree.js";
 import { overviewPage } from "./pages/overview.js";
 import { discardDraft } from "./pages/publish.js";
@@ -92,6 +93,7 @@ watchLogin(({ hasExpired = false }) => {
   clearCache();
   clearThroughput();
   closeMessages();
+  discardDownload();
   if (!hasExpired) discardDraft();
   closeDialog();
 });

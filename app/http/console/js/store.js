@@ -13,6 +13,7 @@ const INTERVAL_MS_MAX = 10_000;
 const FIRST_INTERVAL_MS = 1000;
 const RATE_WINDOW_MS = 10_000;
 const UNUSED_LIFETIME_MS = 60_000;
+const SLOW_TIMEOUT_MS = 600_000;
 
 const entries = new Map();
 let shown = new Set();
@@ -27,11 +28,12 @@ export const refresh = { isPaused: false };
  * rejects it. `earlier` is a response from up to about ten seconds before, for rates.
  * With `intervalMs: Infinity` it is repeated only until it succeeds. `onData` sees every response.
  * With `isBackground`, it does not count for the age of the page.
+ * With `isSlow`, it may take minutes, and is aborted once the page no longer shows it.
  */
 export function query(
   path,
   params = {},
-  { intervalMs = INTERVAL_MS, onData = null, isBackground = false } = {},
+  { intervalMs = INTERVAL_MS, onData = null, isBackground = false, isSlow = false } = {},
 ) {
   const key = path + queryString(params);
   if (!entries.has(key)) {
@@ -42,6 +44,7 @@ export function query(
       intervalMs,
       onData,
       isBackground,
+      abort: isSlow ? new AbortController() : null,
       data: null,
       error: null,
       recent: [],
@@ -98,7 +101,8 @@ async function load(entry) {
   const startedAt = performance.now();
   const intervalMs =
     entry.dueAt === 0 && entry.intervalMs === INTERVAL_MS ? FIRST_INTERVAL_MS : entry.intervalMs;
-  const [data, error] = await get(entry.path, entry.params).then(
+  const timeoutMs = entry.abort ? SLOW_TIMEOUT_MS : undefined;
+  const [data, error] = await get(entry.path, entry.params, entry.abort?.signal, timeoutMs).then(
     (body) => [body, null],
     (failure) => [null, failure],
   );
@@ -130,7 +134,8 @@ setInterval(() => {
   for (const entry of entries.values()) {
     if (shown.has(entry)) {
       if (isDue(entry)) load(entry);
-    } else if (performance.now() - entry.shownAt > UNUSED_LIFETIME_MS) {
+    } else if (entry.abort || performance.now() - entry.shownAt > UNUSED_LIFETIME_MS) {
+      entry.abort?.abort();
       entries.delete(entry.key);
     }
   }

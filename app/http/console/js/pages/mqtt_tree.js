@@ -7,7 +7,7 @@ import { linkHere, navigate, param, recordLink, route } from "../router.js";
 import { query } from "../store.js";
 import { icon } from "../ui/icons.js";
 import { panel, panelLink, split } from "../ui/panel.js";
-import { preview, protocolSections, valueSection } from "../ui/record.js";
+import { explained, preview, protocolSections, valueSection } from "../ui/record.js";
 import { explanations, table, tableFrame } from "../ui/table.js";
 import {
   apiMessage,
@@ -21,6 +21,7 @@ import {
   pending,
   sessionLink,
 } from "../ui/widgets.js";
+import { chartSection } from "./mqtt_chart.js";
 
 const PAGE_LEN = 100;
 const INTERVAL_MS = 4000;
@@ -71,7 +72,7 @@ export function mqttTreePage() {
 
 // A name that is too old for the tree may still have a history.
 function nameField(path) {
-  const label = "Open a topic name";
+  const label = "Open a name or filter";
   return h(
     "label.search",
     icon("search"),
@@ -238,6 +239,7 @@ function details(path) {
     !node.data
       ? pending(node)
       : [
+          path !== "" && chartSection(path),
           message
             ? [
                 valueSection(message, browse && browse("Open the record")),
@@ -279,7 +281,7 @@ function history(topic) {
   };
   const columns = [
     { title: "Time", cell: time },
-    { title: "Payload", isWide: true, cell: ({ value }) => h("code", preview(value)) },
+    { title: "Payload", isWide: true, cell: ({ value }) => explained(value) },
     { title: "QoS", isNumber: true, cell: ({ qos }) => String(qos) },
   ];
   const key = (it) => `${it.kafka_topic} ${it.partition} ${it.offset} ${it.timestamp_ms}`;

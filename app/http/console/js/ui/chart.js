@@ -3,8 +3,8 @@
 import { h, redraw } from "../dom.js";
 import { byteRate, clock, rate } from "../format.js";
 
-const [WIDTH, HEIGHT] = [1000, 100];
-const GRID_STEPS = 4;
+export const [WIDTH, HEIGHT] = [1000, 100];
+export const GRID_STEPS = 4;
 const TIME_STEPS = 4;
 // How far from a sample the pointer may be, as a fraction of the width.
 const HOVER_DISTANCE_MAX = 0.05;
@@ -28,14 +28,34 @@ export function chart({ label, samples: all, series, endMs, spanMs, isBytes, pla
   const x = (sample) => (position(sample) * WIDTH).toFixed(1);
   const y = (value) => (HEIGHT * (1 - value / (step * GRID_STEPS))).toFixed(2);
 
+  const partial = (sample, index) =>
+    sample.isPartial && index
+      ? `M${x(samples[index - 1])} 0H${x(sample)}V${HEIGHT}H${x(samples[index - 1])}z`
+      : "";
+  return frame({
+    label,
+    yLabel: (index) => (index ? format(index * step) : "0"),
+    xLabel: (fraction) => clock(endMs - spanMs * (1 - fraction)),
+    paths: [
+      h("path.partial", { d: samples.map(partial).join("") }),
+      series.map((one) => lines(one, samples, x, y)),
+    ],
+    overlay: [
+      values.length === 0 && h("p.placeholder", placeholder),
+      tooltip(samples, series, position, format),
+    ],
+  });
+}
+
+/** The axes and the grid around `paths`. Grid line 0 is the lowest; `xLabel` gets 0 to 1. */
+export function frame({ label, yLabel, xLabel, paths, overlay }) {
+  const grid = steps(GRID_STEPS).map((index) => `M0 ${(HEIGHT * index) / GRID_STEPS}H${WIDTH}`);
   return h(
     "div.chart",
     { role: "img", "aria-label": label },
     h(
       "div.y-axis",
-      steps(GRID_STEPS)
-        .reverse()
-        .map((index) => h("span", index ? format(index * step) : "0")),
+      steps(GRID_STEPS).map((index) => h("span", yLabel(GRID_STEPS - index))),
     ),
     h(
       "div.plot",
@@ -43,28 +63,14 @@ export function chart({ label, samples: all, series, endMs, spanMs, isBytes, pla
       h(
         "svg",
         { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" },
-        h("path.partial", {
-          d: samples
-            .map((sample, index) =>
-              sample.isPartial && index
-                ? `M${x(samples[index - 1])} 0H${x(sample)}V${HEIGHT}H${x(samples[index - 1])}z`
-                : "",
-            )
-            .join(""),
-        }),
-        h("path.grid", {
-          d: steps(GRID_STEPS)
-            .map((index) => `M0 ${y(index * step)}H${WIDTH}`)
-            .join(""),
-        }),
-        series.map((one) => lines(one, samples, x, y)),
+        h("path.grid", { d: grid.join("") }),
+        paths,
       ),
-      values.length === 0 && h("p.placeholder", placeholder),
-      tooltip(samples, series, position, format),
+      overlay,
     ),
     h(
       "div.x-axis",
-      steps(TIME_STEPS).map((index) => h("span", clock(endMs - spanMs * (1 - index / TIME_STEPS)))),
+      steps(TIME_STEPS).map((index) => h("span", xLabel(index / TIME_STEPS))),
     ),
   );
 }
@@ -79,7 +85,12 @@ function gridStep(largest, isBytes) {
   const unit = isBytes ? 1024 ** Math.floor(Math.log2(least) / 10) : 1;
   if (isBytes && least / unit > 250)
     return unit * [256, 512, 1024].find((size) => size >= least / unit);
-  const magnitude = unit * 10 ** Math.floor(Math.log10(least / unit));
+  return unit * roundUp(least / unit);
+}
+
+/** The smallest round number from `least`, which is positive. */
+export function roundUp(least) {
+  const magnitude = 10 ** Math.floor(Math.log10(least));
   return (
     magnitude * [1, 1.5, 2, 2.5, 3, 4, 5, 7.5, 10].find((factor) => factor * magnitude >= least)
   );
@@ -108,13 +119,18 @@ function movePointer(event) {
   redraw();
 }
 
-function tooltip(samples, series, position, format) {
+/** The sample that the pointer is at, if any. `position(sample)` is a fraction of the width. */
+export function pointedAt(samples, position) {
   if (hover === null) return null;
   const distance = (sample) => Math.abs(position(sample) - hover);
   const near = samples.filter(
     (sample) => position(sample) >= 0 && distance(sample) < HOVER_DISTANCE_MAX,
   );
-  const [sample] = near.sort((a, b) => distance(a) - distance(b));
+  return near.sort((a, b) => distance(a) - distance(b))[0];
+}
+
+function tooltip(samples, series, position, format) {
+  const sample = pointedAt(samples, position);
   return (
     sample &&
     h(
