@@ -55,6 +55,12 @@ pub(crate) fn brief(value: &dyn Display) -> String {
     start.0
 }
 
+impl Mismatch {
+    pub(crate) fn depth(&self) -> usize {
+        self.path.len()
+    }
+}
+
 impl Display for Mismatch {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.path.is_empty() {

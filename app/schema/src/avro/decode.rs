@@ -71,7 +71,16 @@ impl<'a> Decoding<'a> {
                 self.put_bytes(bytes, *scale)?;
             }
             Type::Enum { symbols, .. } => self.choose(symbols).map(|symbol| self.put(symbol))?,
-            Type::Union(branches) => self.choose(branches).map(|id| self.value(*id, depth))??,
+            Type::Union(branches, shared) => match *self.choose(branches)? {
+                id if self.types[id].has_shape(shared) => {
+                    self.out.push(b'{');
+                    self.put(self.types[id].name());
+                    self.out.push(b':');
+                    self.value(id, depth + 1)?;
+                    self.out.push(b'}');
+                }
+                id => self.value(id, depth)?,
+            },
             Type::Array(items) => self.blocks(*b"[]", *items, depth)?,
             Type::Map(values) => self.blocks(*b"{}", *values, depth)?,
             Type::Record(_, fields) => {

@@ -3,8 +3,8 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Map, Value};
 
-use super::{AvroSchema, Field, Type, TypeId};
-use crate::work::{Checked, Work, at, brief, mismatch};
+use super::{AvroSchema, Field, Shape, Type, TypeId};
+use crate::work::{Checked, Mismatch, Work, at, brief, mismatch};
 
 impl AvroSchema {
     pub(crate) fn encode(&self, document: &Value, out: &mut Vec<u8>) -> Result<(), String> {
@@ -50,7 +50,7 @@ impl Encoding<'_> {
     fn put(&mut self, id: TypeId, value: &Value, origin: Origin) -> Checked {
         let expected = &self.types[id];
         match (expected, value) {
-            (Type::Union(branches), _) => self.union(branches, value, origin),
+            (Type::Union(branches, shared), _) => self.union((branches, shared), value, origin),
             (Type::Record(_, fields), Value::Object(object)) => self.record(fields, object, origin),
             (Type::Array(id), Value::Array(items)) => {
                 self.open_block(items.len());
@@ -108,8 +108,13 @@ impl Encoding<'_> {
     }
 
     /// Takes the first branch that fits. Failing that, `{"TYPE": VALUE}` names a branch, as in Avro's
-    /// own JSON encoding.
-    fn union(&mut self, branches: &[TypeId], value: &Value, origin: Origin) -> Checked {
+    /// own JSON encoding. That form comes first for the branches that `decode` names.
+    fn union(
+        &mut self,
+        (branches, shared): (&[TypeId], &[Shape]),
+        value: &Value,
+        origin: Origin,
+    ) -> Checked {
         let start = self.out.len();
         let entry = value.as_object().filter(|object| object.len() == 1);
         let entry = entry.and_then(|object| object.iter().next());
@@ -123,17 +128,32 @@ impl Encoding<'_> {
         let is_float = |index: &usize| matches!(self.types[branches[*index]], Type::Float);
         let others = (0..branches.len()).filter(|index| !is_float(index));
         let order = Vec::from_iter(others.chain((0..branches.len()).filter(is_float)));
-        let mut failure = None;
-        for (index, value) in order.into_iter().map(|index| (index, value)).chain(named) {
+        let mut failure: Option<Mismatch> = None;
+        let first = named.filter(|(index, _)| self.types[branches[*index]].has_shape(shared));
+        let plain = order.into_iter().map(|index| (index, value));
+        for (index, value) in first
+            .into_iter()
+            .chain(plain)
+            .chain(named.filter(|_| first.is_none()))
+        {
             put_long(index as i64, self.out);
             match self.value(branches[index], value, origin) {
                 Ok(()) => return Ok(()),
-                Err(_) if matches!(self.types[branches[index]], Type::Null) => {}
-                failed => failure = Some(failed),
+                // The branch that got furthest is the one that was meant.
+                Err(why)
+                    if failure
+                        .as_ref()
+                        .is_none_or(|best| why.depth() >= best.depth()) =>
+                {
+                    if !matches!(self.types[branches[index]], Type::Null) {
+                        failure = Some(why);
+                    }
+                }
+                Err(_) => {}
             }
             self.out.truncate(start);
         }
-        failure.unwrap_or_else(|| not_a(&Type::Null, value))
+        failure.map_or_else(|| not_a(&Type::Null, value), Err)
     }
 }
 
@@ -187,7 +207,7 @@ fn put_scalar(expected: &Type, value: &Value, origin: Origin, out: &mut Vec<u8>)
             }
             out.extend(bytes);
         }
-        Type::Array(_) | Type::Map(_) | Type::Union(_) | Type::Record(..) => return None,
+        Type::Array(_) | Type::Map(_) | Type::Union(..) | Type::Record(..) => return None,
     }
     Some(())
 }

@@ -41,7 +41,8 @@ enum Type {
     Bytes(Option<u32>),
     Array(TypeId),
     Map(TypeId),
-    Union(Vec<TypeId>),
+    /// With the shapes that several of its branches have.
+    Union(Vec<TypeId>, Vec<Shape>),
     Record(Name, Vec<Field>),
     Enum {
         name: Name,
@@ -53,6 +54,13 @@ enum Type {
         size: usize,
         scale: Option<u32>,
     },
+}
+
+/// What several types have in common in JSON, so that a union of them must name its branch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    String,
+    Object,
 }
 
 struct Name {
@@ -76,6 +84,17 @@ impl Name {
 }
 
 impl Type {
+    /// Whether its JSON has one of `shapes`.
+    fn has_shape(&self, shapes: &[Shape]) -> bool {
+        match self {
+            Self::String | Self::Bytes(_) | Self::Enum { .. } | Self::Fixed { .. } => {
+                shapes.contains(&Shape::String)
+            }
+            Self::Map(_) | Self::Record(..) => shapes.contains(&Shape::Object),
+            _ => false,
+        }
+    }
+
     /// The name by which a union tells it from its other branches.
     fn name(&self) -> &str {
         match self {
@@ -89,7 +108,7 @@ impl Type {
             Self::Bytes(_) => "bytes",
             Self::Array(_) => "array",
             Self::Map(_) => "map",
-            Self::Union(_) => "union",
+            Self::Union(..) => "union",
             Self::Record(name, _) | Self::Enum { name, .. } | Self::Fixed { name, .. } => {
                 &name.full
             }
@@ -175,12 +194,19 @@ impl Parser {
         for branch in branches {
             let id = self.parse(branch, namespace)?;
             let name = self.types[id].name();
-            if matches!(self.types[id], Type::Union(_)) || !names.insert(name.to_owned()) {
+            if matches!(self.types[id], Type::Union(..)) || !names.insert(name.to_owned()) {
                 return Err(format!("a union contains a second {}", brief(&name)));
             }
             ids.push(id);
         }
-        Ok(self.add(Type::Union(ids)))
+        let mut shared = vec![Shape::String, Shape::Object];
+        shared.retain(|shape| {
+            ids.iter()
+                .filter(|id| self.types[**id].has_shape(&[*shape]))
+                .count()
+                > 1
+        });
+        Ok(self.add(Type::Union(ids, shared)))
     }
 
     fn complex(&mut self, object: &mut Object, namespace: &str) -> Result<TypeId, String> {

@@ -41,10 +41,10 @@ impl Resolution<'_> {
     fn compare(&mut self, reader_id: TypeId, writer_id: TypeId) -> Checked {
         let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
         match (reader, writer) {
-            (_, Type::Union(branches)) => {
+            (_, Type::Union(branches, _)) => {
                 (branches.iter()).try_for_each(|branch| self.check(reader_id, *branch))
             }
-            (Type::Union(branches), _) => self.any_branch(branches, writer_id),
+            (Type::Union(branches, _), _) => self.any_branch(branches, writer_id),
             _ if !self.matches(reader, writer)? => mismatch(format!(
                 "the reader has the type {}, and the writer {}",
                 brief(&reader.name()),
