@@ -36,7 +36,7 @@ impl ProtobufSchema {
         }
         let indexes = (0..count).map(|_| Ok(read_long(&mut body)? as usize));
         let indexes = indexes.collect::<Result<Vec<_>, &str>>()?;
-        let message = decode_message(self.message_at(&indexes)?, body)?;
+        let message = self.message_of(&indexes, body)?;
         let (mut out, format) = (Output(Vec::new(), len_max), Nesting(0));
         let mut serializer = serde_json::Serializer::with_formatter(&mut out, format);
         let written = message.serialize_with_options(&mut serializer, &JSON);
@@ -50,7 +50,7 @@ impl ProtobufSchema {
         indexes: &[usize],
         out: &mut Vec<u8>,
     ) -> Result<(), String> {
-        let message = DynamicMessage::deserialize(self.message_at(indexes)?, document);
+        let message = DynamicMessage::deserialize(self.message_at(indexes, true)?, document);
         let message = message.map_err(|error| brief(&error))?;
         check_required(&message)?;
         let indexes = if indexes == [0] { &[] } else { indexes };
@@ -64,7 +64,7 @@ impl ProtobufSchema {
     /// The indexes of the message `name`, with or without its package; by default, of the first.
     pub(crate) fn indexes_of(&self, name: Option<&str>) -> Result<Vec<usize>, String> {
         let Some(name) = name else {
-            return self.message_at(&[0]).map(|_| vec![0]);
+            return self.message_at(&[0], true).map(|_| vec![0]);
         };
         let pool = self.file.parent_pool();
         let message = [
@@ -80,9 +80,40 @@ impl ProtobufSchema {
         Ok(indexes.map(|index| *index as usize).collect())
     }
 
-    fn message_at(&self, indexes: &[usize]) -> Result<MessageDescriptor, String> {
+    /// Python's and Go's serializers count the entry types of maps among nested messages, and Node's
+    /// does not. If `indexes` can therefore mean two messages, only one may have all fields of `body`.
+    fn message_of(&self, indexes: &[usize], body: &[u8]) -> Result<DynamicMessage, String> {
+        let counted = self.message_at(indexes, true);
+        let (a, b) = match (counted, self.message_at(indexes, false)) {
+            (Ok(a), Ok(b)) if a != b => (a, b),
+            (counted, other) => return decode_message(counted.or(other)?, body),
+        };
+        let fitting = [&a, &b].map(|message| {
+            let decoded = decode_message(message.clone(), body).ok();
+            decoded.filter(|decoded| decoded.unknown_fields().next().is_none())
+        });
+        match fitting {
+            [Some(message), None] | [None, Some(message)] => Ok(message),
+            _ => Err(format!(
+                "its indexes mean {} or {}, depending on its serializer",
+                a.full_name(),
+                b.full_name()
+            )),
+        }
+    }
+
+    fn message_at(
+        &self,
+        indexes: &[usize],
+        counts_entries: bool,
+    ) -> Result<MessageDescriptor, String> {
         let (first, rest) = indexes.split_first().unwrap_or((&0, &[]));
-        let child = |parent: MessageDescriptor, index: &usize| parent.child_messages().nth(*index);
+        let child = |parent: MessageDescriptor, index: &usize| {
+            let children = parent.child_messages();
+            children
+                .filter(|child| counts_entries || !child.is_map_entry())
+                .nth(*index)
+        };
         let message = self.file.messages().nth(*first);
         let message = message.and_then(|message| rest.iter().try_fold(message, child));
         let missing = || format!("the schema has no message at the indexes {indexes:?}");
