@@ -196,14 +196,29 @@ impl Drop for Running {
 type Chunk = Result<Option<Bytes>, HistoryError>;
 
 /// Passes rows to the connection, and blocks while that is behind.
-struct Chunks<'a>(&'a mpsc::Sender<Chunk>, &'a Activity);
+struct Chunks<'a> {
+    sender: &'a mpsc::Sender<Chunk>,
+    activity: &'a Activity,
+    /// Each chunk has a clone until it is written to the socket. Nothing is sent on it.
+    unsent: std::sync::mpsc::Sender<()>,
+}
+
+struct Rows(
+    Vec<u8>,
+    #[expect(dead_code, reason = "it is only held")] std::sync::mpsc::Sender<()>,
+);
+
+impl AsRef<[u8]> for Rows {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
 
 impl Write for Chunks<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.1.mark();
-        let sent = self
-            .0
-            .blocking_send(Ok(Some(Bytes::copy_from_slice(bytes))));
+        self.activity.mark();
+        let rows = Bytes::from_owner(Rows(bytes.to_vec(), self.unsent.clone()));
+        let sent = self.sender.blocking_send(Ok(Some(rows)));
         sent.map(|()| bytes.len())
             .map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
@@ -230,22 +245,15 @@ async fn messages(
         &parameters.fields,
     )
     .map_err(HistoryError::from)?;
-    let head = match parameters.format {
-        RowFormat::Csv => [
-            (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
-            (
-                header::CONTENT_DISPOSITION,
-                "attachment; filename=\"history.csv\"",
-            ),
-        ],
-        RowFormat::Jsonl => [
-            (header::CONTENT_TYPE, "application/x-ndjson"),
-            (
-                header::CONTENT_DISPOSITION,
-                "attachment; filename=\"history.jsonl\"",
-            ),
-        ],
+    let (content_type, extension) = match parameters.format {
+        RowFormat::Csv => ("text/csv; charset=utf-8", "csv"),
+        RowFormat::Jsonl => ("application/x-ndjson", "jsonl"),
     };
+    let disposition = format!("attachment; filename=\"history.{extension}\"");
+    let head = (
+        [(header::CONTENT_TYPE, content_type)],
+        [(header::CONTENT_DISPOSITION, disposition)],
+    );
     let running = Running::admit(&state, &user, activity, permit).await?;
     let (sender, mut chunks) = mpsc::channel::<Chunk>(2);
     let work = move |mut client: Client| {
@@ -256,10 +264,19 @@ async fn messages(
                 .map_err(HistoryError::from)
                 .and_then(|plan| Ok(plan.map(drop)?))
         } else {
-            let mut out = Chunks(&sender, &running.activity);
-            running
-                .read(client, &parameters, |reader| export.run(reader, &mut out))
+            let (unsent, all_sent) = std::sync::mpsc::channel();
+            let mut out = Chunks {
+                sender: &sender,
+                activity: &running.activity,
+                unsent,
+            };
+            let result = running.read(client, &parameters, move |reader| {
+                export.run(reader, &mut out)
+            });
+            // At an error, hyper discards what it has not written, which ends with the line that says so.
+            result
                 .map(drop)
+                .inspect_err(|_| while all_sent.recv().is_ok() {})
         };
         let _ = sender.blocking_send(result.map(|()| None));
     };
@@ -273,7 +290,7 @@ async fn messages(
             .map(|chunk| chunk.expect("the thread sends its outcome").transpose()),
     });
     let body = Body::from_stream(futures_util::StreamExt::fuse(body));
-    Ok((head, Extension(Streamed), body).into_response())
+    Ok((head.0, head.1, Extension(Streamed), body).into_response())
 }
 
 async fn points(
