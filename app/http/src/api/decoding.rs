@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -21,8 +22,8 @@ use crate::{ApiError, AppState, blocking};
 /// Where decoded JSON is truncated, unless the whole record is requested.
 const SHOWN_BYTES: usize = 16 << 10;
 
-/// How much JSON one search decodes. Its scan reads at most 32 MiB.
-const SEARCHED_BYTES_MAX: usize = 512 << 20;
+/// How long one search may decode. A scan checks its own time only between reads.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A value, with what is needed to decode it.
 pub(super) struct Item<'a> {
@@ -180,46 +181,39 @@ fn start_of(view: &BytesView) -> Vec<u8> {
 }
 
 /// Searches for `text` in decoded keys and values. If it cannot tell, it ends the page, and sets `failure`.
+/// The request may `wait` for records.
 pub(super) fn search(
     mut schemas: Snapshot,
     text: String,
+    wait: Duration,
     failure: Rc<Cell<Option<ApiError>>>,
 ) -> DecodedSearch {
-    let (mut decoder, mut searched_len) = (Decoder::default(), 0);
+    let (mut decoder, began) = (Decoder::default(), Instant::now());
     Box::new(move |name, value| {
+        if !Decoder::may_decode(name, value) && !Decoder::may_decode(&[], name) {
+            return false;
+        }
+        let fail = |why: String| {
+            failure.set(Some(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why)));
+            true
+        };
+        if began.elapsed() > SEARCH_TIMEOUT + wait {
+            return fail("Decoding the records takes too long for a search.".to_owned());
+        }
         let message = Message {
             name,
             time_ms: -1,
             has_guid: false,
             value,
         };
-        let fail = |status, why: String| {
-            failure.set(Some(ApiError::new(status, why)));
-            true
-        };
-        if searched_len > SEARCHED_BYTES_MAX {
-            return fail(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "The records are too large as JSON to be searched.".to_owned(),
-            );
-        }
-        [
+        let both = [
             decoder.key(&mut schemas, name),
             decoder.value(&mut schemas, message),
-        ]
-        .into_iter()
-        .any(|decoded| match decoded {
-            Ok(Decoded::Json { text: json, .. }) => {
-                searched_len += json.len();
-                json.contains(&text)
-            }
-            // It may have failed at the limit on its JSON.
-            Ok(Decoded::Failed(why)) if why.contains("JSON would have") => {
-                searched_len += highwater_schema::limits::json_bytes_max(value.len());
-                false
-            }
+        ];
+        both.into_iter().any(|decoded| match decoded {
+            Ok(Decoded::Json { text: json, .. }) => json.contains(&text),
             Ok(Decoded::Plain | Decoded::Failed(_)) => false,
-            Err(why) => fail(StatusCode::SERVICE_UNAVAILABLE, why),
+            Err(why) => fail(why),
         })
     })
 }

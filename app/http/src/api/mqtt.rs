@@ -141,7 +141,22 @@ async fn tree(
 
 impl Decodable for TreeView {
     fn items(&mut self) -> Vec<Item<'_>> {
-        self.message.iter_mut().map(Item::of).collect()
+        let children = self.children.iter_mut().flat_map(|child| {
+            let item = |value| Item {
+                name: child.path.clone().into_bytes(),
+                time_ms: child.last_published_ms.or(Some(i64::MAX)),
+                has_guid: false,
+                key: None,
+                value,
+                place: (0, 0),
+            };
+            [child.preview.as_mut(), child.latest.as_mut()].map(item)
+        });
+        self.message
+            .iter_mut()
+            .map(Item::of)
+            .chain(children)
+            .collect()
     }
 }
 

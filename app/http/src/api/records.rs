@@ -108,6 +108,7 @@ async fn read(
             search = Some(decoding::search(
                 schemas,
                 query.filter.clone(),
+                query.wait,
                 Rc::clone(&failure),
             ));
         }
