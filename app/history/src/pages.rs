@@ -24,7 +24,7 @@ pub(crate) type Waiting<'a> = dyn FnMut() -> Result<(), HistoryError> + 'a;
 
 /// Reads the pages of one query.
 pub(crate) struct Pages<'a> {
-    client: &'a mut Client,
+    pub(crate) client: &'a mut Client,
     query: &'a HistoryQuery,
     /// The addresses of the leaders that another broker has named.
     leaders: BTreeMap<TopicIdPartition, String>,

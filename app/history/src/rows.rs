@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::sync::LazyLock;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_protocol_admin::history::{HistorySource, Refusal};
@@ -10,7 +11,7 @@ use highwater_record::Headers;
 use highwater_schema::Decoded;
 use serde::{Deserialize, Serialize};
 
-use crate::fields::{Members, WHOLE};
+use crate::fields::{Members, WHOLE, as_json};
 use crate::messages::Found;
 use crate::{HistoryError, Reader};
 
@@ -22,7 +23,7 @@ const PATH_BYTES_MAX: usize = 512;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// In CSV, what follows this is base64.
-const BASE64_PREFIX: &str = "base64:";
+const BASE64_PREFIX: &[u8] = b"base64:";
 
 /// The syntax of the rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -303,7 +304,7 @@ fn put(out: &mut Vec<u8>, format: RowFormat, name: &str, cell: &Cell<'_>) {
             }
         }
         (RowFormat::Jsonl, Cell::Bytes(bytes)) => {
-            let text = as_text(bytes);
+            let text = text_kinds(bytes).and_then(|_| str::from_utf8(bytes).ok());
             put_name(
                 out,
                 format,
@@ -351,63 +352,60 @@ fn put_headers(out: &mut Vec<u8>, name: &str, block: &[u8]) {
     out.extend_from_slice(b"],");
 }
 
-/// `bytes`, if they are UTF-8 without control characters other than tab and line breaks.
-fn as_text(bytes: &[u8]) -> Option<&str> {
-    let is_control = |byte: u8| (byte < b' ') & !matches!(byte, b'\t' | b'\n' | b'\r');
-    // Without an early exit, the loop is vectorized.
-    let has_control = bytes
+/// The kinds of bytes, as bits. In some languages, spreadsheets split at a semicolon.
+const CONTROL: u8 = 1;
+const NEEDS_QUOTES: u8 = 2;
+const NOT_ASCII: u8 = 4;
+
+static KINDS: LazyLock<[u8; 256]> = LazyLock::new(|| {
+    std::array::from_fn(|byte| match byte as u8 {
+        b'"' | b',' | b';' | b'\t' | b'\n' | b'\r' => NEEDS_QUOTES,
+        ..b' ' => CONTROL,
+        0x80.. => NOT_ASCII,
+        _ => 0,
+    })
+});
+
+/// The kinds of `bytes`, if they are UTF-8 without control characters other than tab and line breaks.
+fn text_kinds(bytes: &[u8]) -> Option<u8> {
+    let table = &*KINDS;
+    let kinds = bytes
         .iter()
-        .fold(false, |found, byte| found | is_control(*byte));
-    str::from_utf8(bytes).ok().filter(|_| !has_control)
+        .fold(0, |kinds, byte| kinds | table[usize::from(*byte)]);
+    (kinds & CONTROL == 0 && (kinds & NOT_ASCII == 0 || str::from_utf8(bytes).is_ok()))
+        .then_some(kinds)
 }
 
 fn put_csv(out: &mut Vec<u8>, cell: &Cell<'_>) {
-    let text = match cell {
+    let bytes = match *cell {
         Cell::Null | Cell::Json("null") => return,
         Cell::Json(json) if json.starts_with('"') => {
-            let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| (*json).to_owned());
+            let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
             return put_csv(out, &Cell::Bytes(text.as_bytes()));
         }
-        // A spreadsheet reads a negative number as a number.
-        Cell::Json(json) if !json.starts_with(['{', '[']) => {
-            return out.extend_from_slice(json.as_bytes());
-        }
-        Cell::Json(json) => json,
-        Cell::Bytes(bytes) => {
-            match as_text(bytes).filter(|text| !text.starts_with(BASE64_PREFIX)) {
-                Some(text) => text,
-                None => {
-                    return out.extend_from_slice(
-                        format!("{BASE64_PREFIX}{}", BASE64_STANDARD.encode(bytes)).as_bytes(),
-                    );
-                }
-            }
-        }
+        Cell::Json(json) => json.as_bytes(),
+        Cell::Bytes(bytes) => bytes,
     };
-    let is_formula = text
-        .trim_start_matches(' ')
-        .starts_with(['=', '+', '-', '@', '\t', '\r', '\n'])
-        && !text.strip_prefix('-').is_some_and(|rest| {
-            rest.starts_with(|first: char| first.is_ascii_digit()) && rest.parse::<f64>().is_ok()
-        });
-    // In some languages, spreadsheets split at a semicolon.
-    let is_special = |byte: u8| matches!(byte, b'"' | b',' | b';' | b'\t' | b'\n' | b'\r');
-    if !is_formula
-        && !text
-            .bytes()
-            .fold(false, |found, byte| found | is_special(byte))
-    {
-        return out.extend_from_slice(text.as_bytes());
+    let Some(kinds) = text_kinds(bytes).filter(|_| !bytes.starts_with(BASE64_PREFIX)) else {
+        return out.extend([BASE64_PREFIX, BASE64_STANDARD.encode(bytes).as_bytes()].concat());
+    };
+    // A spreadsheet reads a negative number as a number.
+    let is_formula = match bytes.iter().find(|byte| **byte != b' ') {
+        Some(b'-') => as_json(bytes).is_none(),
+        first => matches!(first, Some(b'=' | b'+' | b'@' | b'\t' | b'\r' | b'\n')),
+    };
+    if !is_formula && kinds & NEEDS_QUOTES == 0 {
+        return out.extend_from_slice(bytes);
     }
     out.extend_from_slice(if is_formula { b"\"'" } else { b"\"" });
-    let mut start = 0;
-    for at in memchr::memchr_iter(b'"', text.as_bytes()) {
-        // The next part begins with the same quote, which doubles it.
-        out.extend_from_slice(&text.as_bytes()[start..=at]);
-        start = at;
+    // The space is filled with quotes, of which those remain that double one or end the cell.
+    let mut end = out.len();
+    out.resize(end + 2 * bytes.len() + 1, b'"');
+    for byte in bytes {
+        out[end] = *byte;
+        end += 1 + usize::from(*byte == b'"');
     }
-    out.extend_from_slice(&text.as_bytes()[start..]);
-    out.push(b'"');
+    out.truncate(end + 1);
 }
 
 #[cfg(test)]

@@ -107,6 +107,15 @@ impl Sorter {
         Some(self.pages[self.pending.first()?.page as usize].range)
     }
 
+    /// The pages that are still to be loaded, in the order in which they are wanted. Between them, pages
+    /// whose records were dropped may be wanted again.
+    pub(crate) fn pending(&self) -> Vec<HistoryRange> {
+        self.pending
+            .iter()
+            .map(|floor| self.pages[floor.page as usize].range)
+            .collect()
+    }
+
     /// The number of pages that are still to be loaded, and of all.
     pub(crate) fn counts(&self) -> (usize, usize) {
         (self.pending.len(), self.pages.len())

@@ -3,6 +3,11 @@
 //! A later offset can have an earlier timestamp, so the first pass finds the lowest timestamp of every page.
 //! A result that fits into the memory needs no second pass.
 
+use std::collections::VecDeque;
+use std::sync::mpsc::{self, SyncSender};
+use std::thread;
+
+use bytes::Bytes;
 use highwater_client::kafka::{Client, ClientError};
 use highwater_protocol_admin::history::{HistoryEntry, HistoryQuery, HistoryRange, Refusal};
 
@@ -73,16 +78,58 @@ pub(crate) fn read(
             rest.from = next;
         }
     }
-    loop {
-        let (left, total) = sorter.counts();
-        let mut report = || progress(Phase::Reading, (total - left) as u64, total as u64);
-        report()?;
-        sorter.release(visit)?;
-        let Some(range) = sorter.wanted() else {
-            return Ok(());
-        };
-        sorter.load(&entries_of(&mut pages, range, &mut report)?)?;
-    }
+    let (planned, client) = (sorter.pending(), pages.client.sibling());
+    thread::scope(|scope| {
+        let (sender, ahead) = mpsc::sync_channel(1);
+        if !planned.is_empty() {
+            let (builder, planned) = (
+                thread::Builder::new().name("highwater-pages".to_owned()),
+                &planned,
+            );
+            builder.spawn_scoped(scope, move || read_ahead(client, query, planned, &sender))?;
+        }
+        let (mut planned, mut ready) = (planned.iter().peekable(), VecDeque::new());
+        loop {
+            let (left, total) = sorter.counts();
+            let mut report = || progress(Phase::Reading, (total - left) as u64, total as u64);
+            report()?;
+            sorter.release(visit)?;
+            let Some(range) = sorter.wanted() else {
+                return Ok(());
+            };
+            if planned.next_if_eq(&&range).is_none() {
+                ready.push_front(entries_of(&mut pages, range, &mut report)?);
+            }
+            while ready.is_empty() {
+                ready = ahead.recv().expect("each planned page is sent")?;
+                report()?;
+            }
+            sorter.load(&ready.pop_front().expect("it is not empty"))?;
+        }
+    })
+}
+
+/// Sends the entries of `planned` in groups, so that the broker works while rows are written. An empty
+/// group only asks whether the receiver still waits.
+fn read_ahead(
+    mut client: Client,
+    query: &HistoryQuery,
+    planned: &[HistoryRange],
+    sender: &SyncSender<Result<VecDeque<Bytes>, HistoryError>>,
+) {
+    let (mut pages, mut group, mut len) = (Pages::new(&mut client, query), VecDeque::new(), 0);
+    let send = |group| sender.send(Ok(group)).map_err(|_| deleted());
+    let result = planned.iter().try_for_each(|range| {
+        let entries = entries_of(&mut pages, *range, &mut || send(VecDeque::new()))?;
+        len += entries.len().max(PAGE_BYTES_MIN);
+        group.push_back(entries);
+        if len >= PAGE_BYTES_MAX {
+            len = 0;
+            send(std::mem::take(&mut group))?;
+        }
+        Ok(())
+    });
+    let _ = sender.send(result.map(|()| group));
 }
 
 /// All entries of `rest`, which was one page in the first pass.
@@ -90,8 +137,8 @@ fn entries_of(
     pages: &mut Pages<'_>,
     mut rest: HistoryRange,
     waiting: &mut Waiting<'_>,
-) -> Result<bytes::Bytes, HistoryError> {
-    let mut entries = bytes::Bytes::new();
+) -> Result<Bytes, HistoryError> {
+    let mut entries = Bytes::new();
     while rest.from < rest.end {
         let page = pages
             .read(rest, PAGE_BYTES_MAX as u32, true, waiting)?
