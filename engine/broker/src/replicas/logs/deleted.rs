@@ -1,7 +1,9 @@
 //! Removes the directories of deleted replicas, and retries the removals that fail.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use highwater_runtime::task::yield_now;
 use highwater_runtime::{DiskError, LogLimiter, warn};
 use highwater_types::{TopicId, TopicPartition};
 
@@ -23,7 +25,10 @@ pub(super) struct FailedRemovals {
 
 impl LogManager {
     /// Removes the files and index entries of replicas that are closed.
-    pub(crate) async fn delete_partition_dirs(&self, dirs: &[(TopicPartition, TopicId)]) {
+    pub(crate) async fn delete_partition_dirs(
+        self: &Arc<Self>,
+        dirs: &[(TopicPartition, TopicId)],
+    ) {
         let ctx = &self.ctx;
         if dirs.is_empty() {
             return;
@@ -39,12 +44,7 @@ impl LogManager {
         failed
             .values()
             .for_each(|error| self.log_failed_removal(error));
-        for (name, topic) in dirs {
-            if let Err(error) = ctx.data_dir.remove_deleted_partition(name, *topic) {
-                self.failed_removals.lock().has_renamed = true;
-                self.log_failed_removal(&error);
-            }
-        }
+        self.remove_in_background(dirs.to_vec());
         // These replicas must be removed from the checkpoint. If one is reassigned back and this
         // broker crashes, its new log would otherwise appear to have lost the old one's records.
         // The id of a deleted topic never returns.
@@ -53,6 +53,24 @@ impl LogManager {
         if dirs.iter().any(may_return) {
             self.write_checkpoint().await;
         }
+    }
+
+    /// The names of `dirs` are free again, so no request waits for this. After a stop, the next start
+    /// removes the rest.
+    fn remove_in_background(self: &Arc<Self>, dirs: Vec<(TopicPartition, TopicId)>) {
+        let this = Arc::clone(self);
+        self.ctx.runtime.spawn("remove-partitions", async move {
+            for (name, topic) in dirs {
+                yield_now().await;
+                if this.ctx.is_stopping() {
+                    return;
+                }
+                if let Err(error) = this.ctx.data_dir.remove_deleted_partition(&name, topic) {
+                    this.failed_removals.lock().has_renamed = true;
+                    this.log_failed_removal(&error);
+                }
+            }
+        });
     }
 
     /// Removes the directories that were renamed for their removal, also by an earlier run.
@@ -71,7 +89,7 @@ impl LogManager {
     }
 
     /// Repeats the removals that have failed.
-    pub(crate) async fn retry_removals(&self) {
+    pub(crate) async fn retry_removals(self: &Arc<Self>) {
         self.failed_removals.lock().has_unfreed = self.ctx.runtime.disk().retry_removals();
         if !self.has_failed_removals() {
             return;
