@@ -18,6 +18,7 @@ pub(crate) mod request;
 pub(crate) mod retry;
 pub(crate) mod route;
 pub(crate) mod sent;
+pub(crate) mod time_ranges;
 pub(crate) mod wire;
 
 pub(crate) use codec::CODECS;

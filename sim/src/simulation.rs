@@ -526,6 +526,7 @@ async fn check(run: &Rc<Run>) -> Result<Judged, Failure> {
         converge::await_equal_replicas(run).await?;
     }
     let finals = finals::read(run).await?;
+    crate::client::time_ranges::check(run).await?;
     let history = run.history.borrow();
     let evidence = CheckInput {
         plan: &run.plan,

@@ -162,6 +162,8 @@ pub(super) const ENGINE_BUGS: &[(&str, Detector, &str)] = &[
         "The fsync that ends journal entries leaves their bytes in the write buffer."),
     ("keep-alive-early", scenario!("mqtt/wills-across-failovers"),
         "A silent connection is closed after one keep alive instead of 1.5."),
+    ("history-skips-overlapping-span", scenario!("mqtt/sessions-catch-up-through-index"),
+        "A read of a range of time leaves out a span of the key index that is only partly after it."),
     ("key-index-error-ignored", scenario!("mqtt/corrupt-key-index"),
         "A corrupt key index file counts as one without matches."),
     ("key-index-merge-drops-file", scenario!("mqtt/sessions-catch-up-through-index"),

@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use highwater_partition::Partition;
-use highwater_types::{Knob, Offset};
+use highwater_types::{Knob, Offset, plant};
 
 use super::cursor::{Cursor, Source};
 use super::format::{FileError, FileName};
@@ -183,6 +183,7 @@ pub(super) fn find(
             continue;
         };
         let is_outside = span.highest_ms < times.start || span.lowest_ms >= times.end;
+        plant!("history-skips-overlapping-span" => let is_outside = span.highest_ms >= times.end);
         if is_outside && span.offsets.start <= start {
             start = span.offsets.end.max(start);
         } else if is_outside || count == RUN_SPANS_MAX {
