@@ -13,6 +13,7 @@ mod memory;
 pub mod mqtt;
 mod pattern;
 pub mod peer;
+pub mod schema;
 pub mod state;
 
 /// Separates the parts of an input, such as files or records. Unlike a length prefix, it stays

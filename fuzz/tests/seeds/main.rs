@@ -5,6 +5,7 @@
 mod clients;
 mod import;
 mod peer;
+mod schema;
 mod state;
 mod storage;
 
@@ -14,13 +15,14 @@ use std::path::{Path, PathBuf};
 
 use highwater_fuzz::{self as fuzz, Decoder, SEPARATOR};
 
-const TARGETS: [(&str, &[Decoder]); 6] = [
+const TARGETS: [(&str, &[Decoder]); 7] = [
     ("kafka", fuzz::kafka::DECODERS),
     ("mqtt", fuzz::mqtt::DECODERS),
     ("peer", fuzz::peer::DECODERS),
     ("log", fuzz::log::DECODERS),
     ("state", fuzz::state::DECODERS),
     ("import", fuzz::import::DECODERS),
+    ("schema", fuzz::schema::DECODERS),
 ];
 
 #[test]
@@ -32,6 +34,7 @@ fn every_decoder_accepts_its_seeds_and_survives_past_findings() {
         storage::add,
         state::add,
         import::add,
+        schema::add,
     ] {
         add(&mut seeds);
     }
