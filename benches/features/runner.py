@@ -16,6 +16,7 @@ from pathlib import Path
 
 import commands
 import files
+import history
 import http_api
 import links
 import mqtt
@@ -25,7 +26,7 @@ import topics
 from harness.launcher import Launcher
 from sides import Fixture, Side, Task
 
-MODULES = (topics, records, files, links, mqtt, requests_of_kafka, commands, http_api)
+MODULES = (topics, records, files, links, mqtt, requests_of_kafka, commands, http_api, history)
 TASKS = [task for module in MODULES for task in module.TASKS]
 RATIO_MIN, COST_MIN = 0.5, 0.05
 
