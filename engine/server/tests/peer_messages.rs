@@ -90,6 +90,7 @@ fn the_messages_of_level_3_have_their_golden_bytes() {
         links::whole_copies().concat(),
         links::sites().concat(),
         remote::common_cut().concat(),
+        schemas_and_history().concat(),
         exchange(
             highwater_protocol_admin::CompareSecrets {
                 passwords: vec![highwater_protocol_admin::SaltedPassword {
@@ -548,5 +549,67 @@ fn clients() -> Vec<Vec<Sample>> {
         exchange(ListLocalClients(list), []),
         exchange(DisconnectClients(filter.clone()), [vec![(broker, Some(6))]]),
         exchange(DisconnectLocalClients(filter), [6]),
+    ]
+}
+
+fn schemas_and_history() -> Vec<Vec<Sample>> {
+    use highwater_protocol_admin::CallRegistry;
+    use highwater_protocol_admin::history::*;
+    let (bytes, text) = (Bytes::from_static(b"b"), || "t".to_owned());
+    let query = |source| HistoryQuery {
+        source,
+        since_ms: 1,
+        until_ms: 2,
+    };
+    let range = HistoryRange {
+        partition: PARTITION,
+        from: Offset(3),
+        end: Offset(4),
+    };
+    let page = HistoryPage {
+        next: Offset(4),
+        lowest_ms: Some(1),
+        entries: bytes.clone(),
+    };
+    let plans = [
+        Ok(vec![range]),
+        Err(Refusal::Invalid(text())),
+        Err(Refusal::Denied(text())),
+        Err(Refusal::NotFound(text())),
+    ];
+    let replies = [
+        HistoryReply::Page(page),
+        HistoryReply::Leader(BrokerId(2)),
+        HistoryReply::Throttled(5),
+        HistoryReply::Deleted(Offset(6)),
+    ];
+    let kafka = query(HistorySource::Kafka {
+        topic: text(),
+        keys: vec![bytes.clone()],
+    });
+    let append = highwater_protocol_peer::AppendAt {
+        partition: PARTITION,
+        offset: Offset(3),
+        batch: bytes.clone(),
+    };
+    let call = CallRegistry {
+        method: text(),
+        target: text(),
+        body: bytes.clone(),
+        is_forwarded: true,
+    };
+    vec![
+        exchange(append, [None, Some(Ok(Offset(3))), Some(Err(text()))]),
+        exchange(PlanHistory(query(HistorySource::Mqtt(vec![text()]))), plans),
+        exchange(
+            ReadHistory {
+                query: kafka,
+                range,
+                bytes_max: 7,
+                has_entries: true,
+            },
+            replies.map(Ok),
+        ),
+        exchange(call, [(200, bytes)]),
     ]
 }

@@ -110,7 +110,7 @@ pub struct CreateArgs {
     /// The operations, separated by commas.
     #[arg(value_parser = Operations::parse)]
     operations: Operations,
-    /// topic:NAME, group:NAME, txn:NAME, cluster or mqtt:FILTER.
+    /// topic:NAME, group:NAME, txn:NAME, subject:NAME, cluster, mqtt:FILTER or client-id:ID.
     #[arg(required = true, value_name = "RESOURCE", value_parser = Resource::parse)]
     resources: Vec<Resource>,
     /// Only for clients with this address, or in this CIDR block [default: any].

@@ -355,3 +355,30 @@ fn a_client_id_pattern_needs_a_separator_after_the_user_name() {
         assert_eq!(checked, Err(AclError::ClientIdPattern), "{name}");
     }
 }
+
+#[test]
+fn subjects_and_their_topic_protect_each_other() {
+    use ResourceType::{Subject, Topic};
+    for (acls, kind, name, is_allowed) in [
+        (&[][..], Subject, "s", true),
+        (&["allow bob all topic:_schemas"], Subject, "s", false),
+        (&["allow ann all topic:_schemas"], Subject, "s", true),
+        (&["allow bob all subject:s"], Topic, "_schemas", false),
+        (
+            &["allow ann all topic:*", "allow bob all subject:s"],
+            Topic,
+            "_schemas",
+            true,
+        ),
+        (
+            &["allow ann all topic:*", "deny ann write subject:s"],
+            Topic,
+            "_schemas",
+            false,
+        ),
+    ] {
+        let authorizer = authorizer(acls, true);
+        let decision = authorizer.authorize(&ann(), Operation::Write, kind, name);
+        assert_eq!(decision.is_allowed(), is_allowed, "{acls:?}");
+    }
+}

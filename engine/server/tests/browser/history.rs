@@ -1,8 +1,11 @@
 //! The history of a topic name, and the key index behind it.
 
 use highwater_broker::KEY_INDEX_DIR;
+use highwater_broker::access::next_in_time;
 use highwater_metadata::acl::Operation::Read;
 use highwater_metadata::acl::Permission::{Allow, Deny};
+use highwater_server::admin::AdminRequests;
+use highwater_types::{BrokerId, Offset};
 
 use super::*;
 
@@ -118,5 +121,81 @@ fn offsets_that_an_unclean_election_has_reused_are_indexed_again() {
             payloads(&browser, &world.admin, "site/new7", 9).await,
             ["2007", "1007", "7"]
         );
+    });
+}
+
+#[test]
+fn a_range_of_time_has_its_late_records_and_reads_little_else() {
+    use highwater_protocol_admin::history::*;
+    on_both(async |world| {
+        world.create("site", (1, 1), &[]).await;
+        let start_ms = world.runtime.wall_ms() - 20_000;
+        // One record of each millisecond, and one that a site has pushed late.
+        for first in (0..20_000).step_by(1_000) {
+            let time = |at| start_ms + if at == 15_000 { 5_001 } else { at };
+            let records = (first..first + 1_000).map(|at| record(time(at), "site/a", ""));
+            world.produce("site", 0, records.collect()).await;
+        }
+        world.pass(3_000).await;
+        let source = HistorySource::Mqtt(vec!["site/#".to_owned()]);
+        let query = HistoryQuery {
+            source,
+            since_ms: start_ms + 5_000,
+            until_ms: start_ms + 5_002,
+        };
+        let (admin, leader) = (
+            AdminRequests::new(&world.servers[0]),
+            BrokerId(world.leader("site", 0).into()),
+        );
+        let plan = async |who| {
+            admin
+                .call(who, BrokerId(1), &PlanHistory(query.clone()))
+                .await
+                .unwrap()
+                .unwrap()
+        };
+        assert!(matches!(plan(&world.alice).await, Err(Refusal::Denied(_))));
+        let range = *plan(&world.admin).await.unwrap().last().unwrap();
+        let read = async |has_entries| {
+            let request = ReadHistory {
+                query: query.clone(),
+                range,
+                bytes_max: 1 << 20,
+                has_entries,
+            };
+            match admin.call(&world.admin, leader, &request).await {
+                Some(Ok(Ok(HistoryReply::Page(page)))) => page,
+                other => panic!("{other:?}"),
+            }
+        };
+        let (page, survey) = (read(true).await, read(false).await);
+        let mut rest = &page.entries[..];
+        let offsets = std::iter::from_fn(|| Some(HistoryEntry::take(&mut rest)?.offset.0));
+        assert_eq!(Vec::from_iter(offsets), [5_000, 5_001, 15_000]);
+        assert_eq!(
+            (survey.next, survey.lowest_ms, survey.entries.len()),
+            (range.end, Some(query.since_ms), 0)
+        );
+        let broker = world.servers[leader.0 as usize - 1].broker();
+        let replica = broker.catalog().with_key(range.partition).cloned().unwrap();
+        let next = next_in_time(
+            broker,
+            &replica,
+            Offset(7_000)..range.end,
+            query.since_ms..query.until_ms,
+        );
+        let mut next = next.await;
+        // The rest of the span in which it begins is not left out.
+        while next.end <= Offset(15_000) {
+            assert!(next.start.0 < 8_100 || next.is_empty(), "{next:?}");
+            next = next_in_time(
+                broker,
+                &replica,
+                next.end..range.end,
+                query.since_ms..query.until_ms,
+            )
+            .await;
+        }
+        assert!(next.start > Offset(13_900), "{next:?}");
     });
 }
