@@ -21,6 +21,11 @@ class Brokers:
         return cls(launcher, launcher.cluster(3, {"broker.session.timeout.ms": 5000}, one_process=True, listeners=LISTENERS))
 
     @classmethod
+    def single(cls, launcher, settings=None):
+        """One broker without a login."""
+        return cls(launcher, launcher.cluster(1, settings, listeners=LISTENERS))
+
+    @classmethod
     def three_with_login(cls, launcher):
         return cls.with_login(launcher, 3)
 

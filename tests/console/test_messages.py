@@ -77,10 +77,12 @@ def test_a_long_list_drops_its_newest_rows_and_an_offset_is_accepted_as_it_is_sh
         shows_events(tab, range(newest, oldest - 1, -1))
         tab.sees("Load older records", within="#older")
         tab.activate("#older")
-    shows_events(tab, range(999, -1, -1))
-    tab.sees("Back to the first page", within="#more")
+    shows_events(tab, range(599, -1, -1))
+    # The list holds whole responses, so the newest 500 rows are dropped and return.
+    tab.sees("Load newer records", within="#more")
     tab.activate("#more")
-    shows_events(tab, range(1099, 599, -1))
+    shows_events(tab, range(1099, 99, -1))
+    tab.sees("Load older records", within="#older")
     tab.choose("position", "offset")
     tab.fill("offset", "1,097")
     tab.press("Enter")
@@ -94,7 +96,7 @@ def test_the_filter_finds_records_beyond_the_first_page(tab, brokers):
     shows_events(tab, [7])
     tab.fill("filter", "no such text")
     tab.press("Enter")
-    tab.sees("No records match", "240", "case-sensitive")
+    tab.sees("No records match", "case-sensitive")
 
 
 def test_a_value_is_shown_as_json_text_or_hex_and_in_full_on_demand(tab, brokers):

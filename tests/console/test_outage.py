@@ -26,7 +26,7 @@ def test_a_killed_broker_shows_on_every_page(tab, brokers):
     tab.go("/group", name="wide-reader")
     tab.sees("Lag–")
     tab.go("/topic", name="wide", tab="messages")
-    tab.sees("partitions are unavailable")
+    tab.sees("partitions could not be read")
     tab.save("outage-messages")
 
 

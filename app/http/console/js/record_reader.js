@@ -15,14 +15,11 @@ const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const toRow = (record) => ({ key: `${record.partition}:${record.offset}`, record });
 
 export class RecordReader {
-  /** Oldest first: `{key, record}`, or `{key, skipped}` where the tail left records out. */
+  /** Oldest first: `{key, record}`, or `{key, skipped, isTail}` where offsets were left out. */
   rows = [];
-  scanned = 0;
-  skipped = 0;
-  /** The number of rows that were removed to bound the list. */
-  dropped = 0;
-  /** Whether the newest rows were removed to make room for older ones. */
-  lacksNewest = false;
+  /** How many older offsets a search has not reached, or 0 if the broker did not say. */
+  unsearched = 0;
+  /** The partitions that some request could not read. A later one need not return their records. */
   unavailablePartitions = [];
   hasResponse = false;
   readAt = null;
@@ -33,6 +30,8 @@ export class RecordReader {
   #search;
   #cursor = null;
   #olderCursor = null;
+  /** The rows by response, oldest first, each as `{rows, start, end}` with the cursors around it. */
+  #pages = [];
   #gapCount = 0;
   #task = new AbortController();
 
@@ -46,22 +45,19 @@ export class RecordReader {
     return this.#olderCursor !== null;
   }
 
-  /** Appends up to one page of records. */
+  /** Appends up to one page of records. The first page of the newest ones is filled backward. */
   readPage() {
+    const isBackward = !this.hasResponse && this.#search.from === "latest";
     return this.#fillPage(async (limit, signal) => {
+      if (isBackward && this.hasResponse) return this.#readBefore(limit, signal);
       const response = await this.#read({ limit }, ROWS_MAX, signal);
-      return response?.is_at_end ? null : response;
+      return (isBackward ? this.hasOlder : !response?.is_at_end) ? response : null;
     });
   }
 
   /** Prepends up to one page of records. */
   readOlder() {
-    return this.#fillPage(async (limit, signal) => {
-      const params = { from: null, before: this.#olderCursor, limit };
-      const response = await this.#request(params, signal);
-      if (response) this.#prepend(response);
-      return this.hasOlder ? response : null;
-    });
+    return this.#fillPage((limit, signal) => this.#readBefore(limit, signal));
   }
 
   /** Appends new records until `stop`. Makes no requests while the tab is hidden. */
@@ -102,10 +98,16 @@ export class RecordReader {
     redraw();
   }
 
+  async #readBefore(limit, signal) {
+    const response = await this.#request({ from: null, before: this.#olderCursor, limit }, signal);
+    if (response) this.#prepend(response);
+    return this.hasOlder ? response : null;
+  }
+
   async #read(params, rowsMax, signal) {
     const position = this.#cursor === null ? {} : { from: null, cursor: this.#cursor };
     const response = await this.#request({ ...position, ...params }, signal);
-    if (response) this.#append(response, rowsMax);
+    if (response) this.#append(response, rowsMax, params.tail);
     return response;
   }
 
@@ -119,36 +121,42 @@ export class RecordReader {
     }
     redraw();
     if (!response || signal.aborted) return null;
-    this.scanned += response.scanned;
-    this.unavailablePartitions = response.unavailable_partitions;
+    const unavailable = new Set([...this.unavailablePartitions, ...response.unavailable_partitions]);
+    this.unavailablePartitions = [...unavailable].sort((a, b) => a - b);
     this.error = null;
     return response;
   }
 
-  #append(response, rowsMax) {
-    const isFirst = this.#cursor === null;
+  #append({ records, cursor, older, skipped, is_at_end }, rowsMax, isTail) {
+    const rows = records.map(toRow);
     // What the first request did not search is older, and is left to `readOlder`.
-    const skipped = isFirst ? 0 : response.skipped;
-    if (isFirst) [this.rows, this.#olderCursor, this.lacksNewest] = [[], response.older, false];
-    if (skipped > 0) this.rows.push({ key: `gap ${this.#gapCount++}`, skipped });
-    this.rows.push(...response.records.map(toRow));
-    const dropped = this.rows.splice(0, this.rows.length - rowsMax).length;
-    if (dropped > 0) this.#olderCursor = null;
-    this.dropped += dropped;
-    this.skipped += skipped;
-    this.isAtEnd = response.is_at_end;
+    if (this.#cursor === null) [this.#olderCursor, this.unsearched] = [older, skipped];
+    else if (skipped > 0) rows.unshift({ key: `gap ${this.#gapCount++}`, skipped, isTail });
+    if (rows.length > 0) this.#pages.push({ rows, start: this.#cursor ?? older, end: cursor });
+    this.#cursor = cursor;
+    this.#trim(rowsMax, () => {
+      this.#olderCursor = this.#pages.shift().end;
+      this.unsearched = 0;
+    });
+    this.isAtEnd = is_at_end;
     this.hasResponse = true;
     this.readAt = Date.now();
-    this.#cursor = response.cursor;
   }
 
-  #prepend(response) {
-    this.rows.unshift(...response.records.map(toRow));
-    this.#olderCursor = response.older;
-    if (this.rows.splice(ROWS_MAX).length > 0) {
-      // Continuing at the cursor would leave a gap, so reading forward starts the search again.
-      this.#cursor = null;
-      this.lacksNewest = true;
-    }
+  #prepend({ records, older, skipped }) {
+    const rows = records.map(toRow);
+    if (rows.length > 0) this.#pages.unshift({ rows, start: older, end: this.#olderCursor });
+    [this.#olderCursor, this.unsearched] = [older, skipped];
+    this.#trim(ROWS_MAX, () => {
+      this.#cursor = this.#pages.pop().start;
+      this.isAtEnd = false;
+    });
+  }
+
+  /** Bounds the list by whole responses, because only their edges have a cursor to return to. */
+  #trim(rowsMax, dropPage) {
+    const rows = () => this.#pages.flatMap((page) => page.rows);
+    while (this.#pages.length > 1 && rows().length > rowsMax) dropPage();
+    this.rows = rows();
   }
 }

@@ -28,14 +28,21 @@ export const refresh = { isPaused: false };
  * rejects it. `earlier` is a response from up to about ten seconds before, for rates.
  * With `intervalMs: Infinity` it is repeated only until it succeeds. `onData` sees every response.
  * With `isBackground`, it does not count for the age of the page.
+ * A response for another `version`, such as the id of a topic that was created again, is not used.
  * With `isSlow`, it may take minutes, and is aborted once the page no longer shows it.
  */
 export function query(
   path,
   params = {},
-  { intervalMs = INTERVAL_MS, onData = null, isBackground = false, isSlow = false } = {},
+  {
+    intervalMs = INTERVAL_MS,
+    onData = null,
+    isBackground = false,
+    isSlow = false,
+    version = "",
+  } = {},
 ) {
-  const key = path + queryString(params);
+  const key = `${path}${queryString(params)} ${version}`;
   if (!entries.has(key)) {
     entries.set(key, {
       key,

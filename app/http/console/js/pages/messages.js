@@ -2,10 +2,11 @@
 
 import { addressOption } from "../cluster.js";
 import { h, redraw } from "../dom.js";
-import { bytes, clock, count, plural, ranges, shortTimestamp, timestamp } from "../format.js";
+import { bytes, clock, count, plural, ranges, shortTimestamp, sum, timestamp } from "../format.js";
 import { RecordReader } from "../record_reader.js";
-import { linkHere, navigate, param, route } from "../router.js";
+import { link, linkHere, navigate, param, route } from "../router.js";
 import { query } from "../store.js";
+import { panel, panelLink, split } from "../ui/panel.js";
 import {
   narrowPreview,
   originChip,
@@ -14,7 +15,6 @@ import {
   valueSection,
 } from "../ui/record.js";
 import { tableFrame } from "../ui/table.js";
-import { panel, panelLink, split } from "../ui/panel.js";
 import { apiMessage, emptyState, failure, notice, pending, skeleton } from "../ui/widgets.js";
 import { publishForm } from "./publish.js";
 import { currentSearch, seekForm } from "./seek.js";
@@ -26,6 +26,8 @@ const UNAVAILABLE_SHOWN = 10;
 let reader = null;
 let readerSearch = null;
 let selected = null;
+// The rows that stay on the screen while the mouse is on a live tail.
+let held = null;
 
 export function messagesTab(topic) {
   if (!topic.can_read) {
@@ -37,13 +39,16 @@ export function messagesTab(topic) {
     return split(h("section.card", denied), sidePanel(topic));
   }
   const search = currentSearch(topic);
-  follow(search);
+  follow(topic, search);
   return [
     seekForm(topic, search, reloadMessages),
     reader.unavailablePartitions.length > 0 &&
       notice(
         "warn",
-        `Some partitions are unavailable, so their records are missing: ${unavailable()}.`,
+        "Some partitions could not be read, so their records may be missing: ",
+        h("a", { href: link("/topic", { name: topic.name, unhealthy: 1 }) }, unavailable()),
+        ". ",
+        h("button.button.small", { id: "again", onclick: reloadMessages }, "Read again"),
       ),
     reader.error && reader.hasResponse && notice("bad", apiMessage(reader.error.message)),
     split(h("section.card", results(topic, search)), sidePanel(topic)),
@@ -60,7 +65,7 @@ export function reloadMessages() {
 /** Stops reading and discards the records. */
 export function closeMessages() {
   reader?.stop();
-  reader = selected = null;
+  reader = selected = held = null;
 }
 
 /** Stops reading if the URL is no longer that of the running search. */
@@ -79,11 +84,11 @@ function unavailable() {
   );
 }
 
-function follow(search) {
-  const isNew = !reader || JSON.stringify(search) !== JSON.stringify(readerSearch);
+function follow({ id }, search) {
+  const isNew = !reader || JSON.stringify({ ...search, id }) !== JSON.stringify(readerSearch);
   if (isNew) {
     reader?.stop();
-    [reader, readerSearch] = [new RecordReader(search), search];
+    [reader, readerSearch, held] = [new RecordReader(search), { ...search, id }, null];
   }
   if (param("tail") === "1") {
     if (!reader.isTailing) reader.tail();
@@ -97,19 +102,18 @@ function follow(search) {
 function results(topic, search) {
   if (!reader.hasResponse) return reader.error ? failure(reader.error, reloadMessages) : skeleton();
   const isNewestFirst = search.from === "latest";
-  const rows = isNewestFirst ? reader.rows.toReversed() : reader.rows;
-  const moreLabel = reader.lacksNewest
-    ? "Back to the first page"
-    : isNewestFirst && reader.isAtEnd
-      ? "Load newer records"
-      : reader.isAtEnd
-        ? "Check for more"
-        : "Load more";
+  if (!reader.isTailing || !document.querySelector(".records:hover")) held = null;
+  const rows = isNewestFirst ? shownRows().toReversed() : shownRows();
+  const moreLabel = isNewestFirst
+    ? "Load newer records"
+    : reader.isAtEnd
+      ? "Check for more"
+      : "Load more";
   const more = pageButton("more", moreLabel, () => reader.readPage());
   const older =
     reader.hasOlder && pageButton("older", "Load older records", () => reader.readOlder());
   const [top, bottom] = isNewestFirst ? [more, older] : [older, more];
-  const isAtEnd = !isNewestFirst && reader.isAtEnd && !reader.lacksNewest;
+  const isAtEnd = !isNewestFirst && reader.isAtEnd;
   return [
     h("div.progress", progress(search, isNewestFirst), top),
     rows.length === 0
@@ -118,6 +122,7 @@ function results(topic, search) {
           TABLE_PX,
           h(
             "table.records",
+            { onpointermove: hold, onpointerleave: redraw },
             h(
               "thead",
               h(
@@ -141,6 +146,23 @@ function results(topic, search) {
   ];
 }
 
+function hold({ pointerType }) {
+  if (pointerType === "mouse" && reader.isTailing) held ??= reader.rows;
+}
+
+function shownRows() {
+  return held ?? reader.rows;
+}
+
+/** What the filter has not been applied to, or null if that is nothing. */
+function unsearched() {
+  const older =
+    reader.hasOlder &&
+    (reader.unsearched > 0 ? plural(reader.unsearched, "older offset") : "older records");
+  const parts = [older, !reader.isAtEnd && "newer records"].filter(Boolean);
+  return parts.length > 0 ? `Not searched yet: ${parts.join(" and ")}` : null;
+}
+
 function pageButton(id, label, read) {
   if (reader.isTailing) return null;
   const [text, onclick] = reader.isLoading
@@ -150,14 +172,14 @@ function pageButton(id, label, read) {
 }
 
 function progress(search, isNewestFirst) {
-  const shown = reader.rows.filter((row) => row.record).length;
+  const shown = shownRows().filter((row) => row.record).length;
+  const skipped = sum(shownRows(), (row) => row.skipped ?? 0);
   const parts = [
     `${plural(shown, "record")}, ${isNewestFirst ? "newest" : "oldest"} first`,
     !reader.isTailing && `as of ${clock(reader.readAt)}`,
-    search.filter && `${count(reader.scanned)} scanned`,
-    reader.skipped > 0 && `skipped ${count(reader.skipped)}`,
-    reader.dropped > 0 && !reader.isTailing && "earlier rows were removed from the list",
-    reader.lacksNewest && "later rows were removed from the list",
+    held && "held while the pointer is on the list",
+    search.filter && unsearched(),
+    skipped > 0 && `skipped ${count(skipped)}`,
   ];
   return h(
     "span.muted",
@@ -196,25 +218,29 @@ function recordRow({ key, record }) {
   );
 }
 
-function gapRow({ key, skipped }) {
-  return h(
-    "tr.gap",
-    { key },
-    h("td", { colspan: 7 }, `skipped ${plural(skipped, "record")} to keep up`),
-  );
+function gapRow({ key, skipped, isTail }) {
+  const text = isTail
+    ? `skipped ${plural(skipped, "record")} to keep up`
+    : `skipped ${plural(skipped, "deleted offset")}`;
+  return h("tr.gap", { key }, h("td", { colspan: 7 }, text));
 }
 
 function noRecords(topic, search) {
   if (reader.isLoading) return skeleton();
   if (search.filter && !reader.isTailing) {
-    const text =
-      `None of the ${plural(reader.scanned, "scanned record")} contains “${search.filter}”. ` +
-      "The filter is case-sensitive.";
-    const action =
-      search.from === "latest" &&
-      h("a.button", { href: linkHere({ from: "start" }) }, "Search from the oldest record");
-    return emptyState({ icon: "search", title: "No records match", text, action });
+    const isWhole = !unsearched() && reader.unavailablePartitions.length === 0;
+    return emptyState({
+      icon: "search",
+      title: isWhole ? "No records match" : "No match so far",
+      text: [
+        `No record${isWhole ? "" : " that was searched"} contains “${search.filter}”. `,
+        "The filter is case-sensitive. ",
+        unsearched() && `${unsearched()}.`,
+      ],
+    });
   }
+  if (reader.unavailablePartitions.length > 0)
+    return emptyState({ icon: "warning", title: "No records in the partitions that were read" });
   if (search.from !== "latest" && search.from !== "start") {
     return emptyState({ icon: "messages", title: "No records from this position on" });
   }
@@ -248,17 +274,16 @@ function recordDetails(topic, partition, offset) {
   const key = `${partition}:${offset}`;
   const isWanted = (record) => `${record.partition}:${record.offset}` === key;
   // The record stays in the panel after the tail has removed it from the list.
-  if (selected?.topic !== topic.name || !isWanted(selected.record)) {
-    const record = reader.rows.find((row) => row.key === key)?.record;
-    selected = record ? { topic: topic.name, record } : null;
-  }
+  const listed = shownRows().find((row) => row.key === key)?.record;
+  if (listed) selected = { id: topic.id, record: listed };
+  else if (selected?.id !== topic.id || !isWanted(selected.record)) selected = null;
   const full = param("full") === "1" || null;
   const single =
     (full || !selected) &&
     query(
       "records",
       { topic: topic.name, partition, from: offset, limit: 1, full },
-      { intervalMs: Infinity },
+      { intervalMs: Infinity, version: topic.id },
     );
   const record = (single && single.data?.records.find(isWanted)) || selected?.record;
   if (!record) {

@@ -30,12 +30,9 @@ export function currentSearch(topic) {
 export function seekForm(topic, search, repeat) {
   const onsubmit = (event) => {
     event.preventDefault();
-    const { filter, offset, time } = event.target.elements;
-    // The list shows offsets with thousands separators.
-    const digits = offset?.value.replace(/\D/g, "");
-    const from = time ? `@${new Date(time.value).getTime()}` : (digits ?? param("from"));
-    if (from === param("from") && filter.value === (search.filter ?? "")) repeat();
-    else navigate({ from, filter: filter.value || null });
+    const { from, filter } = typed(event.target);
+    if (from === param("from") && filter === search.filter) repeat();
+    else navigate({ from, filter });
   };
   const partitions = topic.partitions.map(({ partition }) => [partition, `Partition ${partition}`]);
   return h(
@@ -55,8 +52,28 @@ export function seekForm(topic, search, repeat) {
   );
 }
 
+// Every control also applies the text fields, so that none shows what the list does not use.
+function typed(form) {
+  const { filter, offset, time } = form.elements;
+  const from = param("from");
+  const changes = { filter: filter.value || null, from };
+  // The list shows offsets with thousands separators.
+  if (offset?.validity.valid) changes.from = offset.value.replace(/\D/g, "");
+  else if (offset) offset.value = from;
+  if (time?.validity.valid) changes.from = `@${new Date(time.value).getTime()}`;
+  else if (time) time.value = localTime(from);
+  return changes;
+}
+
+function localTime(from) {
+  return timestamp(Number(from.slice(1)))
+    .replace(" ", "T")
+    .split(".")[0];
+}
+
 function parameterSelect(name, label, options, search) {
-  const onchange = ({ target }) => navigate({ [name]: target.value || null });
+  const onchange = ({ target }) =>
+    navigate({ ...typed(target.form), [name]: target.value || null });
   return select(
     { name, "aria-label": label, value: String(search[name] ?? ""), onchange },
     options,
@@ -77,9 +94,8 @@ function positionFields(topic, { from, partition }) {
       offset: topic.partitions[partition]?.log_start ?? 0,
       time: `@${(Math.floor(Date.now() / 1000) - DEFAULT_SEEK_BACK_S) * 1000}`,
     };
-    navigate({ from: initial[target.value], tail: null });
+    navigate({ ...typed(target.form), from: initial[target.value], tail: null });
   };
-  const localTime = timestamp(Number(from.slice(1))).replace(" ", "T");
   return [
     select(
       { name: "position", "aria-label": "Start position", value: position, onchange },
@@ -101,7 +117,7 @@ function positionFields(topic, { from, partition }) {
         type: "datetime-local",
         step: 1,
         required: true,
-        value: localTime.split(".")[0],
+        value: localTime(from),
       }),
   ];
 }
@@ -119,7 +135,7 @@ function filterField({ filter }) {
       spellcheck: "false",
       value: filter ?? "",
       oninput: ({ target }) => {
-        if (target.value === "") navigate({ filter: null });
+        if (target.value === "") navigate(typed(target.form));
       },
     }),
     h("kbd", "/"),
@@ -128,7 +144,8 @@ function filterField({ filter }) {
 
 function tailButton() {
   const isTailing = param("tail") === "1";
-  const onclick = () => navigate({ tail: isTailing ? null : 1, from: null });
+  const onclick = ({ currentTarget }) =>
+    navigate({ ...typed(currentTarget.form), tail: isTailing ? null : 1, from: null });
   return h(
     "button.button",
     { id: "tail", type: "button", "aria-pressed": isTailing, onclick },
