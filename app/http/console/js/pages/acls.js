@@ -2,6 +2,7 @@
 
 import { post } from "../api.js";
 import { h } from "../dom.js";
+import { link, param } from "../router.js";
 import { action, actionColumn } from "../ui/dialog.js";
 import { adminQuery, listPage } from "../ui/list.js";
 import { chip } from "../ui/widgets.js";
@@ -28,13 +29,23 @@ const TYPES = {
 export function aclsPage() {
   const source = adminQuery("acls");
   const isOff = source.error?.code === "security_disabled";
+  const user = param("user");
+  const acls = source.data?.acls.filter((acl) => user === null || [user, "*"].includes(acl.user));
   return listPage({
     title: "ACLs",
-    text: "A deny overrides every allow. Super users are exempt.",
+    text: [
+      "A deny overrides every allow. Super users are exempt.",
+      user !== null && [
+        " Only the ACLs for ",
+        h("b", user),
+        " and for everyone are listed. ",
+        h("a", { href: link("/acls") }, "Show all"),
+      ],
+    ],
     actions: !isOff && action("create", "Add ACL", createAcl, "primary"),
     noun: "ACL",
     source,
-    rows: isOff ? [] : source.data?.acls.toSorted((a, b) => a.user.localeCompare(b.user)),
+    rows: isOff ? [] : acls?.toSorted((a, b) => a.user.localeCompare(b.user)),
     key: toText,
     columns: [
       {

@@ -28,7 +28,10 @@ export function usersPage() {
             mechanisms.map((one) => chip(one)),
           ),
       },
-      { title: "Rights", cell: ({ name }) => h("a", { href: link("/acls", { q: name }) }, "ACLs") },
+      {
+        title: "Rights",
+        cell: ({ name }) => h("a", { href: link("/acls", { user: name }) }, "ACLs"),
+      },
       ...actionColumn(({ name }) => [
         ["edit", `Change the password of ${name}`, () => setPassword(name)],
         ["delete", `Delete ${name}`, () => deleteUser(name)],
