@@ -58,7 +58,7 @@ def test_a_user_sees_and_does_only_what_the_acls_allow(tab, brokers):
         ("topic", "/topic", {"name": "readable"}, ["Broker 1"]),
         ("settings", "/topic", {"name": "readable", "tab": "settings"}, ["Not authorized"]),
         ("unreadable", "/topic", {"name": "listed", "tab": "messages"}, ["Not authorized"]),
-        ("groups", "/groups", {}, ["No consumer groups"]),
+        ("groups", "/groups", {}, ["No consumer groups that you may see", "are hidden"]),
         ("sessions", "/mqtt/sessions", {}, ["Not authorized"]),
         ("tree", "/mqtt/tree", {}, ["No MQTT messages"]),
         ("messages", "/topic", {"name": "readable", "tab": "messages", "publish": "kafka"}, ["content of readable"]),

@@ -3,11 +3,13 @@
 import json
 import time
 
+import pytest
+
 from harness.browser import TIMEOUT
 from harness.checks import eventually
 
+from .accounts import become
 from .test_admin import admin_password, basic
-from .test_login import log_in
 
 NAME_COUNT = 1_000_000
 SCHEMA = {"type": "record", "name": "Meter", "fields": [{"name": "z", "type": "long"}, {"name": "a", "type": "int"}]}
@@ -25,6 +27,11 @@ def prepare(brokers):
         brokers.run("pub", name, payload, "-q", 1)
 
 
+@pytest.fixture(autouse=True)
+def logged_in(tab, brokers):
+    become(tab, brokers, "admin")
+
+
 def messages(rows):
     """The level, the latest message, and the numbers of names and retained messages."""
     return [(row[0], row[1], row[3], row[4]) for row in rows]
@@ -34,18 +41,16 @@ def test_a_user_sees_only_the_names_that_it_may_subscribe_to(tab, brokers):
     # The broker then remembers names that alice must not see.
     admin = basic("admin", admin_password(brokers))
     eventually(lambda: len(brokers.api("mqtt/tree", headers=admin)[1]["children"]) == 2, "all names", TIMEOUT)
-    log_in(tab, "alice", "alice")
-    tab.sees("alice", within=".sidebar")
+    become(tab, brokers, "alice")
     tab.go("/mqtt/tree", open="home")
     tab.rows(lambda rows: len(rows) > 2 and messages(rows) == [("home", "", "2", "1"), ("door", "closed", "1", "0"), ("lamp", "on", "1", "1")])
+    # She lacks DESCRIBE on the cluster, so the subscriptions are hidden.
+    tab.rows(lambda rows: [row[5] for row in rows] == ["–"] * 3)
     for path in ("home/safe", "office"):
         assert brokers.api(f"mqtt/tree?path={path}", headers=basic("alice", "alice"))[1]["children"] == []
-    tab.activate("#logout")
 
 
 def test_a_device_that_only_publishes_appears_with_its_latest_message(tab, brokers):
-    log_in(tab, "admin", admin_password(brokers))
-    tab.sees("admin", within=".sidebar")
     tab.go("/mqtt/tree", open=["home", "garden"])
     tab.sees("office", "safe", "closed")
     for payload in ("dry", "wet"):
@@ -118,7 +123,7 @@ def test_of_a_million_names_the_most_recent_are_shown(tab, brokers):
     brokers.run("produce", "mqtt.messages", "-i", "jsonl", "-p", 0, text="\n".join(records))
     tab.go("/mqtt/tree", open="fleet")
     tab.sees("the tree has the most recent ones")
-    tab.rows(lambda rows: ["999", "1,000"] in [row[0:4:3] for row in rows])
+    tab.rows(lambda rows: ["999", "≥ 1,000"] in [row[0:4:3] for row in rows])
     tab.save("tree-million")
     _, root = brokers.api("mqtt/tree", headers=basic("admin", admin_password(brokers)))
     # The cache has at most 16 MiB, which hold about 86,000 of these.

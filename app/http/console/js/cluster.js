@@ -2,6 +2,7 @@
 
 import { Throughput } from "./rates.js";
 import { query } from "./store.js";
+import { HIDDEN, OUTDATED } from "./ui/figure.js";
 
 const DEFAULT_ADDRESSES = { kafka: "127.0.0.1:9092", mqtt: "127.0.0.1:1883" };
 
@@ -16,6 +17,21 @@ export function sessionQuery() {
 /** The query of `/api/cluster`. The sidebar shows it, so the history grows on every page. */
 export function clusterQuery() {
   return query("cluster", {}, { onData: (cluster) => throughput.add(cluster) });
+}
+
+/** Whether the user has DESCRIBE on the cluster, without which `upgrade` is null. */
+export function describesCluster() {
+  return clusterQuery().data?.upgrade != null;
+}
+
+/** Why a count of topics, partitions, groups or subscriptions may be too low, if it may. */
+export function hiddenDoubt() {
+  return !describesCluster() && HIDDEN;
+}
+
+/** Why leaders and in-sync replicas may have changed unnoticed, if they may. */
+export function metadataDoubt() {
+  return clusterQuery().data?.offline === null && OUTDATED;
 }
 
 /** Discards the history, which another user may not be allowed to see. */

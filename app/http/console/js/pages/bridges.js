@@ -5,8 +5,8 @@ import { h } from "../dom.js";
 import { count } from "../format.js";
 import { query } from "../store.js";
 import { action, actionColumn } from "../ui/dialog.js";
+import { figure, figureText, status } from "../ui/figure.js";
 import { listPage } from "../ui/list.js";
-import { figure, status } from "../ui/widgets.js";
 
 const OPTIONS_HINT =
   "One per line: `out=FILTER`, `in=FILTER` or `both=FILTER`, and options such as `remote.prefix`, `local.user`, `user`, `password.file` and `ca.file`. Passwords and keys are files in `mqtt.bridge.files.dir` on the brokers.";
@@ -40,13 +40,13 @@ export function bridgesPage() {
         title: "Broker",
         hint: "The broker that runs the bridge",
         isNumber: true,
-        cell: (row) => figure(count(row.status?.broker)),
+        cell: (row) => figure(row.status?.broker),
       },
       {
         title: "Backlog",
         hint: "Messages that were not forwarded yet",
         isNumber: true,
-        cell: (row) => figure(backlog(row.status)),
+        cell: (row) => figure(row.status?.backlog, count, backlogDoubt(row.status)),
       },
       ...actionColumn((row) => [
         ["edit", `Edit ${row.name}`, () => setBridge(row)],
@@ -62,13 +62,12 @@ function withParts(bridge) {
   return { ...bridge, address, options };
 }
 
-function backlog(report) {
-  if (report?.is_backlog_exact) return count(report.backlog);
-  return report?.backlog ? `≥ ${count(report.backlog)}` : count(null);
+function backlogDoubt(report) {
+  return !report?.is_backlog_exact && "Not all messages were counted";
 }
 
 function stateChip(bridge) {
-  if (!bridge.status) return status("Unknown", "neutral");
+  if (!bridge.status) return status();
   if (!bridge.status.is_connected) return status("Not connected", "bad");
   return bridge.status.failure ? status("Not forwarding", "bad") : status("Connected", "ok");
 }
@@ -110,12 +109,13 @@ function setBridge(bridge) {
 }
 
 function deleteBridge({ name, status: report }) {
+  const backlog = figureText(report?.backlog, count, backlogDoubt(report));
   return {
     title: `Delete the bridge ${name}`,
     label: "Delete",
     isDangerous: true,
     confirm: name,
-    text: `This deletes its session, so the messages in its backlog (${backlog(report)}) are never forwarded.`,
+    text: `This deletes its session, so the messages in its backlog (${backlog}) are never forwarded.`,
     submit: () => post("admin/bridges/delete", { name }),
     done: () => `Deleted the bridge \`${name}\`.`,
   };

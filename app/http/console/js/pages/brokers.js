@@ -1,19 +1,10 @@
 // The brokers: state, load, disk and listeners of each.
 
-import { clusterQuery, throughput } from "../cluster.js";
+import { clusterQuery, hiddenDoubt, metadataDoubt, throughput } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, difference, duration, rate } from "../format.js";
-import {
-  breakable,
-  chip,
-  figure,
-  meter,
-  notice,
-  pageHeader,
-  pending,
-  properties,
-  status,
-} from "../ui/widgets.js";
+import { figure, status } from "../ui/figure.js";
+import { breakable, chip, meter, notice, pageHeader, pending, properties } from "../ui/widgets.js";
 
 const STATES = {
   up: ["Up", "ok"],
@@ -41,6 +32,12 @@ export function brokersPage() {
   return { title: "Brokers", section: "/brokers", content };
 }
 
+/** The partitions that a broker leads. One that does not respond leads them only on paper. */
+export function leaderCount({ leaders, state }) {
+  const isKnown = !metadataDoubt() && state !== "unreachable";
+  return figure(isKnown ? leaders : null, count, hiddenDoubt());
+}
+
 function levelLine({ level, target_level: target }) {
   const upgrade = level < target ? ` The upgrade to level ${target} is not finalized.` : "";
   return `Cluster level ${level} selects the formats that the brokers store and exchange.${upgrade}`;
@@ -65,13 +62,13 @@ function brokerCard(broker, cluster) {
     h(
       "div.part",
       properties([
-        ["Partitions led", figure(count(broker.leaders))],
-        ["Replicas stored", figure(count(broker.replicas))],
+        ["Partitions led", leaderCount(broker)],
+        ["Replicas stored", figure(broker.replicas, count, hiddenDoubt())],
         [
           "Uptime",
-          figure(duration(report && Math.floor((report.time_ms - report.started_ms) / 1000))),
+          figure(report && Math.floor((report.time_ms - report.started_ms) / 1000), duration),
         ],
-        ["Version", report?.version ?? figure(count(null))],
+        ["Version", report?.version ?? figure(null)],
         ["Rack", broker.rack],
       ]),
     ),
@@ -85,17 +82,17 @@ function brokerCard(broker, cluster) {
         ? properties(
             broker.listeners.map(({ name, address }) => [breakable(name), h("code", address)]),
           )
-        : figure(count(null)),
+        : figure(null),
     ),
   );
 }
 
 function traffic(report, rates) {
-  const row = (label, value) =>
+  const row = (label, format, value) =>
     h(
       "tr",
       h("th", { scope: "row" }, label),
-      ["kafka", "mqtt"].map((protocol) => h("td.number", figure(value(protocol)))),
+      ["kafka", "mqtt"].map((protocol) => h("td.number", figure(value(protocol), format))),
     );
   return h(
     "table.plain",
@@ -110,10 +107,10 @@ function traffic(report, rates) {
     ),
     h(
       "tbody",
-      row("Connections", (protocol) => count(report?.[protocol].connections)),
-      row("Records in/s", (protocol) => rate(rates?.[protocol].records_in)),
-      row("Bytes in", (protocol) => byteRate(rates?.[protocol].bytes_in)),
-      row("Bytes out", (protocol) => byteRate(rates?.[protocol].bytes_out)),
+      row("Connections", count, (protocol) => report?.[protocol].connections),
+      row("Records in/s", rate, (protocol) => rates?.[protocol].records_in),
+      row("Bytes in", byteRate, (protocol) => rates?.[protocol].bytes_in),
+      row("Bytes out", byteRate, (protocol) => rates?.[protocol].bytes_out),
     ),
   );
 }
@@ -121,7 +118,7 @@ function traffic(report, rates) {
 function memory({ limit_bytes: limit, kinds }) {
   const largest = kinds.filter((it) => it.used_bytes).sort((a, b) => b.used_bytes - a.used_bytes);
   const used = largest.reduce((sum, it) => sum + it.used_bytes, 0);
-  const row = (it) => [it.description, figure(bytes(it.used_bytes))];
+  const row = (it) => [it.description, figure(it.used_bytes, bytes)];
   return [
     h(
       "header",
@@ -145,14 +142,14 @@ function disk(report, rates) {
       used != null &&
         h("span.actions.muted", `${bytes(used)} of ${bytes(report.disk_total_bytes)} used`),
     ),
-    meter(fraction, tone),
+    fraction != null && meter(fraction, tone),
     properties([
-      ["Log size", figure(bytes(report?.log_bytes))],
-      ["Free", figure(bytes(report?.disk_free_bytes))],
-      ["Fsyncs/s", figure(rate(rates?.fsyncs))],
+      ["Log size", figure(report?.log_bytes, bytes)],
+      ["Free", figure(report?.disk_free_bytes, bytes)],
+      ["Fsyncs/s", figure(rates?.fsyncs, rate)],
       [
         "Mean fsync time",
-        figure(duration(rates?.fsyncs > 0 ? rates.fsync_seconds / rates.fsyncs : null)),
+        figure(rates?.fsyncs > 0 ? rates.fsync_seconds / rates.fsyncs : null, duration),
       ],
     ]),
   ];

@@ -5,6 +5,7 @@ import { h } from "../dom.js";
 import { plural, shortTimestamp } from "../format.js";
 import { link, param } from "../router.js";
 import { actionColumn } from "../ui/dialog.js";
+import { UNREPORTED } from "../ui/figure.js";
 import { adminQuery, listPage } from "../ui/list.js";
 import { breakable, chip } from "../ui/widgets.js";
 
@@ -23,6 +24,7 @@ export function clientsPage() {
     warning: data?.is_truncated
       ? "There may be more connections. Search by user, client id or address."
       : data?.is_complete === false && "A broker is unavailable, so connections may be missing.",
+    doubt: data?.is_truncated ? "The list is cut off" : data?.is_complete === false && UNREPORTED,
     key: (row) => [row.broker, row.address, row.user, row.client_id].join(" "),
     columns: [
       {
@@ -76,13 +78,16 @@ export function disconnect({ user, client_id, address, protocol }) {
 }
 
 /** The dialog that deletes a stored MQTT session. */
-export function deleteSession({ client_id, user }, backlog) {
+export function deleteSession({ client_id, user, deleted_offsets }, backlog) {
   return {
     title: `Delete the session ${client_id}`,
     label: "Delete",
     isDangerous: true,
     confirm: client_id,
-    text: `The client loses its subscriptions, its messages in flight and its backlog (${backlog}), and is disconnected.`,
+    text: [
+      `The client loses its subscriptions, its messages in flight and its backlog (${backlog}), and is disconnected.`,
+      deleted_offsets > 0 && ` It has already lost ${plural(deleted_offsets, "deleted offset")}.`,
+    ],
     submit: async () => {
       await post("admin/sessions/delete", { client_id, user });
       location.hash = link("/mqtt/sessions");

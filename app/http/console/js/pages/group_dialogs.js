@@ -1,11 +1,12 @@
 // The dialogs that reset the offsets of a group, and delete it.
 
 import { get, post } from "../api.js";
-import { count, difference, plural, sum } from "../format.js";
+import { difference, plural, sum } from "../format.js";
 import { link } from "../router.js";
 import { optionalNumber } from "../ui/dialog.js";
+import { figure } from "../ui/figure.js";
 import { table } from "../ui/table.js";
-import { figure, notice } from "../ui/widgets.js";
+import { notice } from "../ui/widgets.js";
 
 const POSITIONS = [
   ["start", "The oldest record"],
@@ -53,7 +54,7 @@ export function resetOffsets(details) {
       ARGUMENTS[to] && { name: to, required: true, isHalf: true, ...ARGUMENTS[to] },
     ],
     plan: ({ topic, partition, to, ...values }) =>
-      get("admin/groups/reset-plan", {
+      planReset({
         group,
         topic,
         partition: optionalNumber(partition),
@@ -89,17 +90,30 @@ export function deleteGroup(details) {
   };
 }
 
+// A consumer without an offset, or with one that is deleted, may start at the oldest record.
+async function planReset(params) {
+  const [plan, oldest] = await Promise.all([
+    get("admin/groups/reset-plan", params),
+    get("admin/groups/reset-plan", { ...params, to: "start", value: null }),
+  ]);
+  const starts = new Map(oldest.partitions.map((row) => [row.partition, row.offset]));
+  const withNext = (row) => {
+    const start = starts.get(row.partition) ?? 0;
+    return { ...row, next: difference(row.committed, start) > 0 ? row.committed : start };
+  };
+  return { partitions: plan.partitions.map(withNext) };
+}
+
 function preview(group, { partitions }) {
   const moved = (sign) =>
-    sum(partitions, ({ offset, committed }) => {
-      const from = committed ?? offset;
-      const distance = sign > 0 ? difference(offset, from) : difference(from, offset);
+    sum(partitions, ({ offset, next }) => {
+      const distance = sign > 0 ? difference(offset, next) : difference(next, offset);
       return distance > 0 ? distance : 0;
     });
   const column = (title, value) => ({
     title,
     isNumber: true,
-    cell: (row) => figure(count(value(row))),
+    cell: (row) => figure(value(row)),
   });
   const columns = [
     { title: "Partition", isNumber: true, cell: (row) => row.partition },

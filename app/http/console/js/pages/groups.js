@@ -1,17 +1,18 @@
 // The list of groups, and one group with its offsets and members.
 
-import { addressOption } from "../cluster.js";
+import { addressOption, hiddenDoubt, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
-import { UNKNOWN, count, difference, duration, plural, ranges } from "../format.js";
+import { count, difference, duration, plural, ranges, sum } from "../format.js";
+import { UNCOMMITTED, splitLag } from "../lag.js";
 import { choice, link, param, recordLink } from "../router.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
+import { UNREPORTED, figure, status, tally } from "../ui/figure.js";
 import { adminQuery } from "../ui/list.js";
 import { sortedTable } from "../ui/table.js";
 import {
   chip,
   emptyState,
-  figure,
   groupLink,
   matchesSearch,
   noMatches,
@@ -20,15 +21,17 @@ import {
   pending,
   searchField,
   stats,
-  status,
   tabs,
   topicLink,
 } from "../ui/widgets.js";
+import { deadLetterNotice } from "./dead_letters.js";
 import { deleteGroup, isShare, offsetTitle, resetOffsets } from "./group_dialogs.js";
 import { groupBar, scaleOf } from "./partitions.js";
 
 const TOPICS_SHOWN = 2;
 const LAG_HINT = "Records that the group has not committed or, in a share group, processed";
+const TOTAL_LAG_HINT =
+  "The offsets after those that the group has committed, even if they are deleted. Partitions without a committed offset are not counted";
 const TIME_LAG_HINT = "Age of the first record that the group has not committed or processed";
 const TYPE_HINT = "The group protocol: classic, consumer (KIP-848) or share (KIP-932)";
 const LAG_COLUMNS = [
@@ -38,7 +41,7 @@ const LAG_COLUMNS = [
     hint: LAG_HINT,
     isNumber: true,
     sort: ({ lag }) => lag,
-    cell: ({ lag }) => figure(count(lag)),
+    cell: ({ lag }) => figure(lag),
   },
   {
     id: "time",
@@ -46,7 +49,7 @@ const LAG_COLUMNS = [
     hint: TIME_LAG_HINT,
     isNumber: true,
     sort: ({ lag_seconds }) => lag_seconds,
-    cell: ({ lag_seconds }) => figure(duration(lag_seconds)),
+    cell: ({ lag_seconds }) => figure(lag_seconds, duration),
   },
 ];
 
@@ -80,15 +83,16 @@ const COLUMNS = [
     title: "Members",
     isNumber: true,
     sort: ({ members }) => members,
-    cell: ({ members }) => figure(count(members)),
+    cell: ({ members }) => figure(members),
   },
   {
     title: "Coordinator",
     hint: "The broker that manages the group",
     isNumber: true,
-    cell: ({ coordinator }) => figure(count(coordinator)),
+    cell: ({ coordinator }) => figure(coordinator),
   },
-  ...LAG_COLUMNS,
+  { ...LAG_COLUMNS[0], hint: TOTAL_LAG_HINT },
+  LAG_COLUMNS[1],
 ];
 
 const CONSUMER_MEMBER_COLUMNS = [
@@ -102,7 +106,7 @@ const CONSUMER_MEMBER_COLUMNS = [
     title: "Epoch",
     hint: "Below the epoch of the target assignment until the member has revoked its other partitions",
     isNumber: true,
-    cell: ({ epoch }) => figure(count(epoch)),
+    cell: ({ epoch }) => figure(epoch),
   },
 ];
 
@@ -122,7 +126,7 @@ export function groupsPage() {
       h(
         "div.toolbar",
         searchField("Search by group or topic"),
-        found && h("span.summary", plural(found.length, "group")),
+        found && h("span.summary", tally(found.length, "group", groupsDoubt(groups.data))),
       ),
       !all
         ? pending(groups)
@@ -136,6 +140,11 @@ export function groupsPage() {
   return { title: "Consumer groups", section: "/groups", content };
 }
 
+/** Why a response with `is_complete` may lack groups, if it may. */
+export function groupsDoubt({ is_complete }) {
+  return is_complete ? hiddenDoubt() : UNREPORTED;
+}
+
 /** The empty state of a list of groups. */
 export function noGroups(isComplete) {
   if (!isComplete)
@@ -144,10 +153,11 @@ export function noGroups(isComplete) {
       title: "Groups are unknown",
       text: "A coordinator is unavailable.",
     });
+  const mayBeHidden = sessionQuery().data.login_required || hiddenDoubt();
   return emptyState({
     icon: "groups",
-    title: "No consumer groups yet",
-    text: "A group appears when a consumer joins it or commits an offset.",
+    title: mayBeHidden ? "No consumer groups that you may see" : "No consumer groups yet",
+    text: "A group appears when a consumer joins it or commits an offset. Groups that you may not describe are hidden.",
     commands: [`highwater consume greetings --group example${addressOption("kafka")}`],
   });
 }
@@ -167,10 +177,18 @@ function stateChip({ state }) {
     : /rebalanc|assigning|reconciling/i.test(state)
       ? "warn"
       : "neutral";
-  return status(state ?? "Unknown", tone);
+  return status(state, tone);
 }
 
-function loadedGroup(group) {
+function loadedGroup(response) {
+  const group = {
+    ...response,
+    offsets: response.offsets.map((row) => ({ ...row, ...splitLag(row) })),
+  };
+  const committed = group.offsets.filter((row) => row.committed != null);
+  const lag = committed.length ? sum(committed, (row) => row.lag) : null;
+  const deleted = sum(committed, (row) => row.deleted ?? 0);
+  const doubt = lagDoubt(committed, group.offsets);
   const tab = choice("tab", ["offsets", "members"]);
   const tabOf = (id, label) => ({
     label,
@@ -193,29 +211,36 @@ function loadedGroup(group) {
         action("reset", "Reset offsets", () => resetOffsets(group)),
       ],
     }),
+    group.dead_letter_topic && deadLetterNotice(group.dead_letter_topic),
+    deleted > 0 &&
+      notice("warn", `Deleted before the group read them: ${plural(deleted, "offset")}.`),
     stats([
       {
         label: "Lag",
-        value: count(group.lag),
-        note: isShare(group) ? "Records not processed" : "Records not committed",
+        value: figure(lag, count, doubt),
+        note: doubt || (isShare(group) ? "Records not processed" : "Records not committed"),
       },
-      { label: "Time lag", value: duration(group.lag_seconds), note: "Age of the oldest of them" },
+      {
+        label: "Time lag",
+        value: figure(group.lag_seconds, duration, doubt),
+        note: "Age of the oldest of them",
+      },
       ...(isShare(group) ? [retrying(group)] : []),
       {
         label: "Members",
-        value: count(group.members.length),
+        value: figure(group.members.length),
         note: group.assignor && `Assignor: ${group.assignor}`,
       },
       group.group_type === "classic"
-        ? { label: "Generation", value: count(group.generation) }
+        ? { label: "Generation", value: figure(group.generation) }
         : {
             label: "Group epoch",
-            value: count(group.generation),
+            value: figure(group.generation),
             note: `Target assignment of epoch ${count(group.assignment_epoch)}`,
           },
       {
         label: "Coordinator",
-        value: group.coordinator == null ? UNKNOWN : `Broker ${group.coordinator}`,
+        value: figure(group.coordinator, (id) => `Broker ${id}`),
         href: link("/brokers"),
       },
     ]),
@@ -224,10 +249,18 @@ function loadedGroup(group) {
   ];
 }
 
+function lagDoubt(committed, all) {
+  const topics = query("topics", {}, { intervalMs: 10_000, isBackground: true }).data?.topics;
+  if (!topics) return "Some partitions may not be counted";
+  const names = new Set(all.map(({ topic }) => topic));
+  const total = sum(topics, ({ name, partitions }) => (names.has(name) ? partitions : 0));
+  return committed.length < total && UNCOMMITTED;
+}
+
 function retrying({ group }) {
   return {
     label: "Retrying",
-    value: count(adminQuery("groups/retrying", { name: group }).data?.retrying),
+    value: figure(adminQuery("groups/retrying", { name: group }).data?.retrying),
     note: "Failed records that wait for a delivery, or are in one",
   };
 }
@@ -250,7 +283,7 @@ function offsets(group) {
           },
           count(row.committed),
         )
-      : figure(count(row.committed));
+      : figure(row.committed);
   const columns = [
     {
       id: "topic",
@@ -271,7 +304,7 @@ function offsets(group) {
       title: "High watermark",
       hint: "The offset up to which consumers can read",
       isNumber: true,
-      cell: (row) => figure(count(row.high_watermark)),
+      cell: (row) => figure(row.high_watermark),
     },
     ...LAG_COLUMNS,
   ];
@@ -294,7 +327,7 @@ function memberCountColumn({ members }) {
   const assigned = members.flatMap((member) => member.assignment);
   const countOf = ({ topic, partition }) =>
     assigned.filter((it) => it.topic === topic && it.partitions.includes(partition)).length;
-  return { title: "Members", isNumber: true, cell: (row) => figure(count(countOf(row))) };
+  return { title: "Members", isNumber: true, cell: (row) => figure(countOf(row)) };
 }
 
 function members(group) {

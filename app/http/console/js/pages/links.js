@@ -3,8 +3,9 @@
 
 import { h } from "../dom.js";
 import { count, duration } from "../format.js";
+import { HIDDEN, UNREPORTED, figure, status } from "../ui/figure.js";
 import { adminQuery, listPage } from "../ui/list.js";
-import { apiMessage, figure, notice, status } from "../ui/widgets.js";
+import { apiMessage, notice } from "../ui/widgets.js";
 import { sitesCard } from "./sites.js";
 
 const PROBLEMS_MAX = 5;
@@ -30,26 +31,36 @@ export function linksPage() {
     key: ({ name, bootstrap }) => `${name} ${bootstrap}`,
     columns: [
       { title: "Link", cell: ({ name }) => h("b.clipped", name) },
-      { title: "State", cell: ({ state }) => status(...STATES[state]) },
+      { title: "State", cell: stateChip },
       {
         title: "Lag",
         isNumber: true,
         hint: "The offsets that are not copied yet",
-        cell: (row) => figure(lag(row)),
+        cell: (row) => figure(row.lag_records, count, lagDoubt(row)),
       },
       {
         title: "Behind",
         isNumber: true,
         hint: "How long the oldest record that is not copied may have waited",
-        cell: ({ lag_ms }) => figure(duration(Math.floor(lag_ms / 1000))),
+        cell: (row) => figure(Math.floor(row.lag_ms / 1000), duration, lagDoubt(row)),
       },
       {
         title: "Missed",
         isNumber: true,
         hint: "The offsets that were deleted before they were copied",
-        cell: (row) => figure(count(row.missed_count)),
+        cell: (row) => figure(row.missed_count, count, totalsDoubt(row)),
       },
-      { title: "Partitions", isNumber: true, cell: (row) => figure(count(row.partition_count)) },
+      {
+        title: "Skipped",
+        isNumber: true,
+        hint: "The rejected records that an operator has skipped",
+        cell: (row) => figure(row.skipped_count, count, totalsDoubt(row)),
+      },
+      {
+        title: "Partitions",
+        isNumber: true,
+        cell: (row) => figure(row.partition_count, count, partitionsDoubt(row)),
+      },
       {
         title: "Other cluster",
         cell: ({ direction, bootstrap }) =>
@@ -67,12 +78,42 @@ export function linksPage() {
       text: apiMessage("`highwater link add --help` shows how to add one."),
     },
   });
-  return { ...page, content: [...page.content, rows?.map(problems), rows && sitesCard(sites)] };
+  const notices = rows?.map((row) => [problems(row), missingTopics(row)]);
+  return { ...page, content: [...page.content, notices, rows && sitesCard(sites)] };
 }
 
-function lag({ lag_records, is_lag_exact }) {
-  if (is_lag_exact) return count(lag_records);
-  return lag_records ? `≥ ${count(lag_records)}` : count(null);
+function partitionsDoubt({ is_restricted, direction, state }) {
+  if (is_restricted) return HIDDEN;
+  const isCutOff = direction === "pull" && ["failing", "paused"].includes(state);
+  return isCutOff && "The other cluster is not read";
+}
+
+function totalsDoubt(row) {
+  return partitionsDoubt(row) || (row.unreported_count > 0 && UNREPORTED);
+}
+
+function lagDoubt(row) {
+  return totalsDoubt(row) || (!row.is_lag_exact && "The lag of a partition is unknown");
+}
+
+function stateChip(row) {
+  if (row.state === "running" && row.partition_count === 0 && !row.is_restricted)
+    return status("No topics", "warn");
+  const [text, tone] = STATES[row.state] ?? [];
+  return status(text, tone, totalsDoubt(row));
+}
+
+function missingTopics(row) {
+  if (row.state !== "running" || totalsDoubt(row)) return null;
+  const copied = new Set(row.partitions.map(({ topic }) => topic));
+  const patterns = row.options.topics?.split(",") ?? [];
+  const missing = copied.size
+    ? patterns.filter((pattern) => !/[*!]/.test(pattern) && !copied.has(pattern))
+    : patterns;
+  return (
+    missing.length > 0 &&
+    notice("warn", h("b", `${row.name}: `), apiMessage(`no topic is copied for \`${missing}\`.`))
+  );
 }
 
 function problems({ name, is_healthy, problems: all }) {

@@ -6,6 +6,8 @@ import { sentence } from "../format.js";
 import { brand, themeSwitch } from "../ui/shell.js";
 import { notice } from "../ui/widgets.js";
 
+const ENDED =
+  "Your login has ended: it expired, your user was changed or deleted, or the broker restarted.";
 const state = { isBusy: false, error: null };
 
 export function loginPage(session, hasExpired) {
@@ -23,7 +25,7 @@ export function loginPage(session, hasExpired) {
       ),
       state.error
         ? notice("bad", sentence(state.error.message))
-        : hasExpired && notice("info", "Your login has expired or the broker has restarted."),
+        : hasExpired && notice("info", ENDED),
       h(
         "label.field",
         "User",

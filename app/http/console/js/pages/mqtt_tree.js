@@ -1,10 +1,11 @@
 // The tree of MQTT topic names and subscriptions. Each open level is one query.
 
-import { addressOption, clusterQuery } from "../cluster.js";
+import { addressOption, clusterQuery, hiddenDoubt } from "../cluster.js";
 import { h } from "../dom.js";
 import { count, duration, plural, sentence, shortTimestamp } from "../format.js";
 import { linkHere, navigate, param, recordLink, route } from "../router.js";
 import { query } from "../store.js";
+import { UNREPORTED, figure } from "../ui/figure.js";
 import { icon } from "../ui/icons.js";
 import { panel, panelLink, split } from "../ui/panel.js";
 import { explained, preview, protocolSections, valueSection } from "../ui/record.js";
@@ -14,7 +15,6 @@ import {
   breakable,
   chip,
   emptyState,
-  figure,
   iconButton,
   notice,
   pageHeader,
@@ -62,7 +62,7 @@ export function mqttTreePage() {
     split(
       h(
         "section.card",
-        !root.data ? pending(root) : root.data.children.length ? tree() : emptyTree(),
+        !root.data ? pending(root) : root.data.children.length ? tree() : emptyTree(root.data),
       ),
       path !== null && details(path),
     ),
@@ -136,7 +136,7 @@ function rows(path, depth, open) {
     for (const child of data.children) {
       const isOpen = child.has_children && open.has(child.path);
       result.push(
-        row(child, indent, isOpen, open),
+        row(child, data, indent, isOpen, open),
         ...(isOpen ? rows(child.path, depth + 1, open) : []),
       );
     }
@@ -146,7 +146,9 @@ function rows(path, depth, open) {
   return [...result, remark(h("a", { href: linkHere({ more: [...more, id] }) }, "Show more"))];
 }
 
-function row(child, indent, isOpen, open) {
+function row(child, response, indent, isOpen, open) {
+  const doubt = !response.is_complete && UNREPORTED;
+  const namesDoubt = doubt || (response.coverage !== "all" && "Not all names are known");
   const { path } = child;
   const isBelow = (other) => other.startsWith(`${path}/`);
   const toggle = () =>
@@ -191,17 +193,17 @@ function row(child, indent, isOpen, open) {
     ),
     h("td.wide.excerpt", message && h("code", preview(message))),
     h("td.number", { "data-label": "Last seen" }, age(child.last_published_ms)),
-    countCell("Names", child.published),
-    countCell("Retained", child.retained),
-    countCell("Subscriptions", child.subscriptions),
+    countCell("Names", child.published, namesDoubt),
+    countCell("Retained", child.retained, doubt),
+    countCell("Subscriptions", child.subscriptions, doubt || hiddenDoubt()),
   );
 }
 
-function countCell(label, value) {
+function countCell(label, value, doubt) {
   return h(
     "td.number",
-    { class: value === 0 && "zero", "data-label": label },
-    figure(count(value)),
+    { class: value === 0 && !doubt && "zero", "data-label": label },
+    figure(value, count, doubt),
   );
 }
 
@@ -213,10 +215,11 @@ function age(timestampMs) {
   return seconds < 1 ? "just now" : `${duration(seconds)} ago`;
 }
 
-function emptyTree() {
+function emptyTree({ is_complete, coverage }) {
+  const isCertain = is_complete && coverage === "all" && !hiddenDoubt();
   return emptyState({
     icon: "tree",
-    title: "No MQTT messages or subscriptions",
+    title: `No MQTT messages or subscriptions${isCertain ? "" : " are known"}`,
     text: "Publish a message, or subscribe to a topic filter.",
     commands: [
       `highwater pub sensors/kitchen 21.5${addressOption("mqtt")}`,
@@ -227,7 +230,8 @@ function emptyTree() {
 
 function details(path) {
   const node = level(path);
-  const { message, kafka_topic, subscribers } = node.data ?? {};
+  const { message, kafka_topic, subscribers, is_complete } = node.data ?? {};
+  const doubt = is_complete ? hiddenDoubt() : UNREPORTED;
   const browse =
     message?.kafka &&
     kafka_topic &&
@@ -246,14 +250,14 @@ function details(path) {
                 protocolSections(message),
                 browse && h("section.part", browse(`Show the record in ${kafka_topic}`)),
               ]
-            : h("section.part", h("p.muted", "This topic has no retained message.")),
+            : h("section.part", h("p.muted", `No retained message${doubt ? " is known" : ""}.`)),
           /^[^+#]+$/.test(path) && history(path),
           h(
             "section.part.subscribers",
             h(
               "header",
               h("h3", "Subscribers of exactly this filter"),
-              h("span.muted", count(subscribers?.length)),
+              h("span.muted", figure(subscribers?.length, count, doubt)),
             ),
             subscribers
               ?.slice(0, SUBSCRIBERS_SHOWN)

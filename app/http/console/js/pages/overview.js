@@ -1,19 +1,19 @@
 // The overview: health, key figures, throughput, and the busiest topics and slowest groups.
 
-import { addressOption, clusterQuery, throughput } from "../cluster.js";
+import { addressOption, clusterQuery, hiddenDoubt, throughput } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, duration, plural, rate, sum } from "../format.js";
 import { topicsWithRates, withHistory } from "../rates.js";
 import { choice, link } from "../router.js";
 import { query } from "../store.js";
 import { chart } from "../ui/chart.js";
+import { UNREPORTED, certainTone, figure } from "../ui/figure.js";
 import { icon } from "../ui/icons.js";
 import { sorted, table } from "../ui/table.js";
 import {
   apiMessage,
   card,
   emptyState,
-  figure,
   groupLink,
   pageHeader,
   pending,
@@ -70,12 +70,13 @@ export function overviewPage() {
   return { title: "Overview", section: "/", content };
 }
 
-function health({ health: report, cluster_id, time_ms, last_backup_ms }) {
+function health({ health: report, brokers, cluster_id, time_ms, last_backup_ms }) {
+  const silent = brokers.filter(({ state }) => state === "unreachable" || state === "fenced");
   const { status, reasons, tolerated_failures: tolerated } = report;
   const { tone, icon: name, title } = HEALTH[status];
   return h(
     "section.health",
-    { class: tone, role: "status" },
+    { class: certainTone(tone), role: "status" },
     icon(name),
     h(
       "div",
@@ -93,6 +94,8 @@ function health({ health: report, cluster_id, time_ms, last_backup_ms }) {
             ),
           ),
         ),
+      silent.length > 0 &&
+        h("div", `Not serving: ${silent.map(({ id }) => `broker ${id}`).join(", ")}.`),
       tolerated &&
         h(
           "div.muted",
@@ -140,13 +143,13 @@ function keyFigures(cluster, topics, groups) {
     {
       label: "Topics",
       href: link("/topics"),
-      value: count(cluster.topics),
+      value: figure(cluster.topics, count, hiddenDoubt()),
       note: internalCount > 0 && `${internalCount} of them internal`,
     },
     {
       label: "Partitions",
       href: link("/topics", problem ? { sort: "-health", internal: 1 } : {}),
-      value: count(cluster.partitions),
+      value: figure(cluster.partitions, count, hiddenDoubt()),
       note: problem
         ? `${count(problem[0])} ${problem[1]}`
         : cluster.partitions > 0 && cluster.under_replicated === 0 && "All replicas in sync",
@@ -155,13 +158,17 @@ function keyFigures(cluster, topics, groups) {
     {
       label: "Consumer groups",
       href: link("/groups"),
-      value: count(cluster.groups),
-      note: cluster.groups > 0 && groups && `${count(activeCount)} with members`,
+      value: figure(cluster.groups, count, hiddenDoubt()),
+      note: cluster.groups > 0 && groups?.is_complete && `${count(activeCount)} with members`,
     },
     {
       label: "Log size",
       href: link("/brokers"),
-      value: bytes(reporting.length ? sum(reporting, ({ status }) => status.log_bytes) : null),
+      value: figure(
+        sum(reporting, ({ status }) => status.log_bytes),
+        bytes,
+        !isComplete && UNREPORTED,
+      ),
       note:
         reporting.length > 0 &&
         (isComplete ? "All replicas" : `On ${reporting.length} of ${brokers.length} brokers`),
@@ -180,6 +187,7 @@ function traffic(cluster, protocol, unit, spanMs) {
   const history = query("history", {}, { intervalMs: HISTORY_INTERVAL_MS, isBackground: true });
   const samples = withHistory(history.data?.samples ?? [], throughput.samples, spanMs);
   const latest = samples.at(-1)?.[protocol];
+  const doubt = samples.at(-1)?.isPartial && UNREPORTED;
   const line = (label, counter, className) => ({
     label,
     class: className,
@@ -210,11 +218,11 @@ function traffic(cluster, protocol, unit, spanMs) {
       { "data-protocol": protocol },
       reading(
         protocol === "kafka" ? "Records in" : "Messages in",
-        latest ? `${rate(latest.records_in)}/s` : rate(null),
+        figure(latest?.records_in, (value) => `${rate(value)}/s`, doubt),
         !isBytes && protocol,
       ),
-      reading("Bytes in", byteRate(latest?.bytes_in), isBytes && protocol),
-      reading("Bytes out", byteRate(latest?.bytes_out), isBytes && "out"),
+      reading("Bytes in", figure(latest?.bytes_in, byteRate, doubt), isBytes && protocol),
+      reading("Bytes out", figure(latest?.bytes_out, byteRate, doubt), isBytes && "out"),
     ),
     chart({
       label: `${name} ${unit} per second`,
@@ -240,8 +248,8 @@ function busiestTopics(topics) {
       isWide: true,
       cell: (topic) => h("div.line", topicLink(topic.name), topicChips(topic)),
     },
-    { title: "Records/s", isNumber: true, cell: (topic) => figure(rate(topic.rate)) },
-    { title: "Size", isNumber: true, cell: (topic) => figure(bytes(topic.bytes)) },
+    { title: "Records/s", isNumber: true, cell: (topic) => figure(topic.rate, rate) },
+    { title: "Size", isNumber: true, cell: (topic) => figure(topic.bytes, bytes) },
   ];
   const top = () =>
     sorted(
@@ -272,8 +280,8 @@ function slowestGroups(groups) {
   const all = groups.data?.groups;
   const columns = [
     { title: "Group", isWide: true, cell: ({ group }) => groupLink(group) },
-    { title: "Lag", isNumber: true, cell: ({ lag }) => figure(count(lag)) },
-    { title: "Time lag", isNumber: true, cell: ({ lag_seconds }) => figure(duration(lag_seconds)) },
+    { title: "Lag", isNumber: true, cell: ({ lag }) => figure(lag) },
+    { title: "Time lag", isNumber: true, cell: ({ lag_seconds }) => figure(lag_seconds, duration) },
   ];
   return card(
     "Consumer lag",

@@ -1,10 +1,13 @@
 // The partitions of a topic. Each replica and each consumer group is a bar on one scale of offsets.
 
+import { metadataDoubt } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, difference } from "../format.js";
+import { splitLag } from "../lag.js";
 import { link, linkHere, param } from "../router.js";
+import { certainTone, figure, figureText, status } from "../ui/figure.js";
 import { explanations, paged, sorted, tableFrame } from "../ui/table.js";
-import { chip, emptyState, figure, groupLink, status, toggle } from "../ui/widgets.js";
+import { chip, emptyState, groupLink, toggle } from "../ui/widgets.js";
 
 const PAGE_LEN = 20;
 // Further groups of a partition are shown on request.
@@ -34,6 +37,15 @@ export function isUnderReplicated(partition) {
   return partition.replicas.some((replica) => !replica.is_in_sync);
 }
 
+export function isUnderMinIsr({ replicas, min_isr }) {
+  return replicas.filter((replica) => replica.is_in_sync).length < min_isr;
+}
+
+/** The groups of a partition, each with `lag` and `deleted` as in `splitLag`. */
+export function groupPositions(partition) {
+  return partition.groups.map((group) => ({ ...group, ...splitLag({ ...partition, ...group }) }));
+}
+
 export function partitionsTab(topic) {
   const listed = topic.partitions.filter(
     (partition) =>
@@ -51,7 +63,9 @@ export function partitionsTab(topic) {
       ),
     ),
     listed.length === 0
-      ? emptyState({ icon: "check", title: "All partitions are in sync" })
+      ? metadataDoubt()
+        ? emptyState({ icon: "warning", title: "The state of the partitions is unknown" })
+        : emptyState({ icon: "check", title: "All partitions are in sync" })
       : tableFrame(
           TABLE_PX,
           h(
@@ -124,10 +138,8 @@ function partitionRows(topic, partition) {
   const isExpanded = param("expand") === String(partition.partition);
   const hiddenCount = isExpanded ? 0 : partition.groups.length - GROUPS_SHOWN;
   // The groups with the most lag are selected, but ordered by name so that rows do not swap.
-  const groups =
-    hiddenCount > 0
-      ? sorted(partition.groups, ({ lag }) => lag, true).slice(0, GROUPS_SHOWN)
-      : partition.groups;
+  const all = groupPositions(partition);
+  const groups = hiddenCount > 0 ? sorted(all, ({ lag }) => lag, true).slice(0, GROUPS_SHOWN) : all;
   const rows = [
     ...partition.replicas.map((replica) => [
       `replica ${replica.broker}`,
@@ -168,7 +180,6 @@ function partitionRows(topic, partition) {
 }
 
 function summary(topic, partition) {
-  const inSyncCount = partition.replicas.filter((replica) => replica.is_in_sync).length;
   const href = link("/topic", {
     name: topic.name,
     tab: "messages",
@@ -176,7 +187,7 @@ function summary(topic, partition) {
   });
   const problem = isOffline(partition)
     ? status("Offline", "bad")
-    : inSyncCount < partition.min_isr && status("Under min ISR", "bad");
+    : isUnderMinIsr(partition) && status("Under min ISR", "bad");
   return [
     h(
       "div.line",
@@ -189,7 +200,7 @@ function summary(topic, partition) {
       partition.replicas.map(({ broker, is_in_sync }) =>
         chip(
           broker,
-          is_in_sync ? "ok" : "bad struck",
+          is_in_sync ? certainTone("ok", metadataDoubt()) : "bad struck",
           `Broker ${broker} is ${is_in_sync ? "in" : "not in"} the ISR`,
         ),
       ),
@@ -230,17 +241,22 @@ function replicaCells(partition, replica, scale) {
             segment(scale, "uncommitted", high_watermark, log_end),
           ),
     ),
-    [count(log_start), count(high_watermark), count(log_end), bytes(replica.bytes)].map(
-      (text, index) => h("td.number", { "data-label": NUMBER_TITLES[index] }, figure(text)),
+    [figure(log_start), figure(high_watermark), figure(log_end), figure(replica.bytes, bytes)].map(
+      (cell, index) => h("td.number", { "data-label": NUMBER_TITLES[index] }, cell),
     ),
   ];
 }
 
-function groupCells(partition, { group, committed, lag }, scale) {
+function groupCells(partition, { group, committed, lag, deleted }, scale) {
   return [
     h("td", h("div.line.group-name", groupLink(group))),
     h("td.wide", groupBar(scale, { ...partition, committed })),
     h("td.number.muted", { colspan: 2 }, `committed ${count(committed)}`),
-    h("td.number", { colspan: 2, class: lag > 0 ? "lagging" : "muted" }, `lag ${count(lag)}`),
+    h(
+      "td.number",
+      { colspan: 2, class: lag > 0 || deleted > 0 ? "lagging" : "muted" },
+      `lag ${figureText(lag)}`,
+      deleted > 0 && h("div", `${count(deleted)} deleted`),
+    ),
   ];
 }

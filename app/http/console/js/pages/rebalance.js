@@ -1,11 +1,12 @@
 // Plans a rebalance or the decommissioning of brokers, and shows its progress.
 
 import { get, post } from "../api.js";
-import { clusterQuery } from "../cluster.js";
+import { clusterQuery, hiddenDoubt } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, plural, shortTimestamp } from "../format.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
+import { figure, status } from "../ui/figure.js";
 import { modeNotice } from "../ui/list.js";
 import { paged, table } from "../ui/table.js";
 import {
@@ -18,9 +19,9 @@ import {
   pageHeader,
   pending,
   properties,
-  status,
   topicLink,
 } from "../ui/widgets.js";
+import { leaderCount } from "./brokers.js";
 
 const MOVE_COLUMNS = [
   { title: "Moving", isWide: true, cell: ({ topic }) => topicLink(topic) },
@@ -30,7 +31,7 @@ const MOVE_COLUMNS = [
     isNumber: true,
     cell: ({ from, to }) => `${from.join(", ")} → ${to.join(", ")}`,
   },
-  { title: "Size", isNumber: true, cell: (move) => bytes(move.bytes) },
+  { title: "Size", isNumber: true, cell: (move) => figure(move.bytes, bytes) },
 ];
 const PHASES = {
   moving_replicas: ["Moving replicas", "info"],
@@ -46,8 +47,8 @@ export function rebalancePage() {
   const brokers = clusterQuery().data?.brokers;
   const actions = [
     isRunning(last) && action("cancel", "Cancel rebalance", cancel, "danger"),
-    action("decommission", "Decommission brokers", () => start(true), "danger"),
-    action("rebalance", "Plan a rebalance", () => start(false), "primary"),
+    action("decommission", "Decommission brokers", () => start(true, last), "danger"),
+    action("rebalance", "Plan a rebalance", () => start(false, last), "primary"),
   ];
   const content = [
     pageHeader("Rebalance", {
@@ -90,9 +91,9 @@ function distribution(brokers) {
       isWide: true,
       cell: ({ replicas }) => meter(replicas / most),
     },
-    { title: "Replicas", isNumber: true, cell: ({ replicas }) => count(replicas) },
-    { title: "Leaders", isNumber: true, cell: ({ leaders }) => count(leaders) },
-    { title: "Log size", isNumber: true, cell: (broker) => bytes(broker.status?.log_bytes) },
+    { title: "Replicas", isNumber: true, cell: (row) => figure(row.replicas, count, hiddenDoubt()) },
+    { title: "Leaders", isNumber: true, cell: leaderCount },
+    { title: "Log size", isNumber: true, cell: (row) => figure(row.status?.log_bytes, bytes) },
   ];
   return h(
     "section.card.distribution",
@@ -128,7 +129,8 @@ function progress(run) {
   );
 }
 
-function start(isDecommission) {
+function start(isDecommission, last) {
+  const kept = isRunning(last) && last.throttle;
   return {
     title: "Rebalance the cluster",
     label: "Start",
@@ -152,19 +154,25 @@ function start(isDecommission) {
       {
         name: "throttle",
         label: "Throttle",
-        placeholder: "No limit",
-        hint: "Per broker and second, such as `50MiB`.",
+        placeholder: kept ? `Keep ${byteRate(kept)}` : "No limit",
+        hint: `Per broker and second, such as \`50MiB\`.${kept ? " To lift the throttle, cancel the running rebalance first." : ""}`,
         isHalf: true,
       },
     ],
     plan: ({ brokers }) => get("admin/rebalance/plan", { decommission: brokers }),
     preview,
-    submit: ({ throttle }, plan) =>
-      post("admin/rebalance/start", {
-        decommission: plan.brokers.filter((one) => one.is_removed).map(({ id }) => id),
+    submit: async ({ throttle }, plan) => {
+      const { id } = await post("admin/rebalance/start", {
+        decommission: plan.brokers.filter((one) => one.is_removed).map((one) => one.id),
         throttle: throttle || null,
-      }),
-    done: (_, { id }) => `Started rebalance ${id}.`,
+      });
+      // Without a throttle, a rebalance that was already running keeps its own.
+      const now = throttle ? null : await get("admin/rebalance").catch(() => null);
+      return { id, keptThrottle: isRunning(now?.rebalance) && now.rebalance.throttle };
+    },
+    done: (_, { id }) => `${id === last?.id ? "Changed" : "Started"} rebalance ${id}.`,
+    warnings: ({ keptThrottle }) =>
+      keptThrottle ? [`Its throttle of ${byteRate(keptThrottle)} stays.`] : [],
   };
 }
 

@@ -2,17 +2,17 @@
 
 import { addressOption } from "../cluster.js";
 import { h } from "../dom.js";
-import { UNKNOWN, count, duration, plural, timestamp } from "../format.js";
+import { UNKNOWN, count, duration, timestamp } from "../format.js";
 import { link, linkHere, param } from "../router.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
+import { UNREPORTED, figure, figureText, status, tally } from "../ui/figure.js";
 import { icon } from "../ui/icons.js";
 import { pageLink, paged, table } from "../ui/table.js";
 import {
   card,
   chip,
   emptyState,
-  figure,
   noMatches,
   notice,
   pageHeader,
@@ -21,7 +21,6 @@ import {
   searchField,
   sessionLink,
   stats,
-  status,
 } from "../ui/widgets.js";
 import { deleteSession, disconnect } from "./clients.js";
 
@@ -40,24 +39,27 @@ const COLUMNS = [
   },
   { title: "State", cell: stateChip },
   { title: "User", cell: ({ user }) => h("div.clipped.muted", user ?? UNKNOWN) },
-  { title: "Version", cell: (session) => figure(version(session)) },
-  { title: "Broker", isNumber: true, cell: ({ broker }) => figure(count(broker)) },
+  { title: "Version", cell: (session) => figure(session.protocol_version, String) },
+  { title: "Broker", isNumber: true, cell: ({ broker }) => figure(broker) },
   {
     title: "Subscriptions",
     isNumber: true,
-    cell: ({ subscriptions }) => figure(count(subscriptions?.length)),
+    cell: ({ subscriptions }) => figure(subscriptions?.length),
   },
   {
     title: "In flight",
     hint: "Messages sent and not acknowledged",
     isNumber: true,
-    cell: ({ in_flight }) => figure(count(in_flight)),
+    cell: ({ in_flight }) => figure(in_flight),
   },
   {
     title: "Backlog",
-    hint: "Messages that were not sent yet",
+    hint: "Messages that were not sent yet, and offsets that were deleted before the session read them",
     isNumber: true,
-    cell: (session) => figure(backlog(session)),
+    cell: (session) => [
+      figure(session.backlog, count, backlogDoubt(session)),
+      session.deleted_offsets > 0 && [" ", chip(`${count(session.deleted_offsets)} deleted`, "bad")],
+    ],
   },
 ];
 
@@ -80,7 +82,11 @@ export function sessionsPage() {
         "div.toolbar",
         searchField("Search by client id", SEARCH_DELAY_MS),
         data &&
-          h("span.summary", plural(data.sessions.length, "session"), isPaged && " on this page"),
+          h(
+            "span.summary",
+            tally(data.sessions.length, "session", !data.is_complete && UNREPORTED),
+            isPaged && " on this page",
+          ),
       ),
       !data
         ? pending(sessions)
@@ -117,7 +123,7 @@ export function sessionPage() {
 function stateChip({ is_connected }) {
   return is_connected
     ? status("Connected", "ok")
-    : status(is_connected === false ? "Offline" : "Unknown", "neutral");
+    : status(is_connected === false ? "Offline" : null);
 }
 
 function sessionChips({ is_stored, has_will }) {
@@ -127,13 +133,10 @@ function sessionChips({ is_stored, has_will }) {
   ];
 }
 
-function version({ protocol_version }) {
-  return protocol_version ?? UNKNOWN;
-}
-
-function backlog(session) {
-  const isLowerBound = session.backlog != null && !session.is_backlog_exact;
-  return `${isLowerBound ? "≥ " : ""}${count(session.backlog)}`;
+function backlogDoubt({ is_backlog_exact, subscriptions }) {
+  if (subscriptions?.some(({ filter }) => filter.startsWith("$share/")))
+    return "Messages that wait for a shared subscription are not counted";
+  return !is_backlog_exact && "Not all messages were counted";
 }
 
 function noSessions() {
@@ -166,24 +169,31 @@ function loadedSession(session) {
     { title: "Maximum QoS", isNumber: true, cell: ({ qos }) => qos },
   ];
   const { items, footer } = paged(subscriptions);
+  const doubt = backlogDoubt(session);
+  const backlog = figureText(session.backlog, count, doubt) + (doubt ? `. ${doubt}` : "");
   return [
     pageHeader(session.client_id, {
       chips: [stateChip(session), sessionChips(session)],
       actions: [
         session.is_stored &&
-          action("delete", "Delete", () => deleteSession(session, backlog(session)), "danger"),
+          action("delete", "Delete", () => deleteSession(session, backlog), "danger"),
         session.is_connected &&
           action("disconnect", "Disconnect", () => disconnect({ ...session, protocol: "mqtt" })),
       ],
     }),
     stats([
-      { label: "Subscriptions", value: count(session.subscriptions?.length) },
-      { label: "In flight", value: count(session.in_flight), note: "Sent and not acknowledged" },
-      { label: "Backlog", value: backlog(session), note: "Not sent yet" },
+      { label: "Subscriptions", value: figure(session.subscriptions?.length) },
+      { label: "In flight", value: figure(session.in_flight), note: "Sent and not acknowledged" },
+      {
+        label: "Backlog",
+        value: figure(session.backlog, count, doubt),
+        note: doubt || "Not sent yet",
+      },
       {
         label: "Deleted offsets",
-        value: count(session.deleted_offsets),
+        value: figure(session.deleted_offsets),
         note: "Deleted before it read them",
+        tone: session.deleted_offsets > 0 && "bad",
       },
     ]),
     h(
@@ -205,8 +215,8 @@ function loadedSession(session) {
             ["User", session.user],
             ["Broker", session.broker],
             ["Address", session.address && h("code", session.address)],
-            ["MQTT version", figure(version(session))],
-            ["Disconnected", !session.is_connected && figure(timestamp(session.disconnected_ms))],
+            ["MQTT version", figure(session.protocol_version, String)],
+            ["Disconnected", !session.is_connected && figure(session.disconnected_ms, timestamp)],
             ["Last disconnect", session.last_disconnect && lastDisconnect(session.last_disconnect)],
             ["Expires", expiry(session)],
             ["Will message", session.has_will ? "Yes" : "No"],
@@ -218,5 +228,5 @@ function loadedSession(session) {
 }
 
 function lastDisconnect({ time_ms, address, reason }) {
-  return [figure(timestamp(time_ms)), h("div.muted", `${address}: ${reason}`)];
+  return [figure(time_ms, timestamp), h("div.muted", `${address}: ${reason}`)];
 }

@@ -2,8 +2,9 @@
 
 import { h } from "../dom.js";
 import { count, duration, plural } from "../format.js";
+import { figure, status } from "../ui/figure.js";
 import { sorted, table } from "../ui/table.js";
-import { card, figure, matchesSearch, pending, status } from "../ui/widgets.js";
+import { card, matchesSearch, pending } from "../ui/widgets.js";
 
 /**
  * @typedef {object} Site An entry of `GET admin/sites`.
@@ -37,8 +38,7 @@ const seconds = (ms) => duration(ms == null ? null : Math.floor(ms / 1000));
 /** @param {Site} site */
 function commands({ takes_commands, commands: waiting, is_commands_exact }) {
   if (!takes_commands) return "none taken";
-  if (is_commands_exact) return figure(count(waiting));
-  return figure(waiting ? `≥ ${count(waiting)}` : count(null));
+  return figure(waiting, count, !is_commands_exact && "Not all messages were counted");
 }
 
 /** @type {{ title: string, hint?: string, isNumber?: boolean, isWide?: boolean, cell: (site: Site) => unknown }[]} */
@@ -58,9 +58,9 @@ const COLUMNS = [
     title: "Lag",
     isNumber: true,
     hint: "The offsets that the site has not pushed yet; unknown while it is silent",
-    cell: ({ lag_records }) => figure(count(lag_records)),
+    cell: ({ lag_records }) => figure(lag_records),
   },
-  { title: "Behind", isNumber: true, cell: ({ lag_ms }) => figure(seconds(lag_ms)) },
+  { title: "Behind", isNumber: true, cell: ({ lag_ms }) => figure(lag_ms, seconds) },
   {
     title: "Commands",
     isNumber: true,

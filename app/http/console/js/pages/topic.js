@@ -1,12 +1,14 @@
 // One topic: its key figures, and tabs for partitions, messages, consumer groups and settings.
 
-import { addressOption, clusterQuery, sessionQuery } from "../cluster.js";
+import { addressOption, metadataDoubt, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, difference, duration, plural, rate, sum } from "../format.js";
+import { UNCOMMITTED } from "../lag.js";
 import { perSecond } from "../rates.js";
 import { choice, link, param } from "../router.js";
 import { query } from "../store.js";
 import { action, actionColumn } from "../ui/dialog.js";
+import { figure } from "../ui/figure.js";
 import { icon } from "../ui/icons.js";
 import { panelLink } from "../ui/panel.js";
 import { sortedTable, table } from "../ui/table.js";
@@ -14,7 +16,6 @@ import {
   apiMessage,
   chip,
   emptyState,
-  figure,
   groupLink,
   matchesSearch,
   noMatches,
@@ -26,8 +27,15 @@ import {
   tabs,
   toggle,
 } from "../ui/widgets.js";
+import { groupsDoubt } from "./groups.js";
 import { messagesTab } from "./messages.js";
-import { isOffline, isUnderReplicated, partitionsTab } from "./partitions.js";
+import {
+  groupPositions,
+  isOffline,
+  isUnderMinIsr,
+  isUnderReplicated,
+  partitionsTab,
+} from "./partitions.js";
 import { mayPublishMqtt } from "./publish.js";
 import { addPartitions, deleteTopic, editSetting } from "./topic_dialogs.js";
 import { healthChip, topicChips } from "./topics.js";
@@ -58,6 +66,7 @@ function loadedTopic({ data: topic, earlier }) {
       id: "groups",
       label: "Consumer groups",
       count: groups.length,
+      doubt: groupsDoubt(topic),
       content: () => groupsTab(topic, groups),
     },
     { id: "settings", label: "Settings", content: () => settingsTab(topic) },
@@ -68,8 +77,8 @@ function loadedTopic({ data: topic, earlier }) {
   );
   const chips = [
     healthChip({
-      // The count is null if the responding broker's metadata may be stale.
-      offline: clusterQuery().data?.offline === null ? null : partitions.filter(isOffline).length,
+      offline: metadataDoubt() ? null : partitions.filter(isOffline).length,
+      under_min_isr: partitions.filter(isUnderMinIsr).length,
       under_replicated: partitions.filter(isUnderReplicated).length,
     }),
     topicChips({
@@ -136,19 +145,20 @@ function keyFigures(topic, earlier) {
   return stats([
     {
       label: "Records",
-      value: count(
+      value: figure(
         sum(partitions, (partition) => difference(partition.high_watermark, partition.log_start)),
       ),
     },
     {
       label: "Records/s",
-      value: rate(
+      value: figure(
         perSecond(watermarks(earlier), watermarks(topic), topic.time_ms - earlier?.time_ms),
+        rate,
       ),
     },
     {
       label: "Size",
-      value: bytes(sum(partitions, leaderBytes)),
+      value: figure(sum(partitions, leaderBytes), bytes),
       note: topic.tiered_bytes != null && `${bytes(topic.tiered_bytes)} in the object store`,
     },
     {
@@ -164,14 +174,14 @@ function keyFigures(topic, earlier) {
         ? "By key"
         : retentionMs === "-1"
           ? "Unlimited"
-          : duration(retentionMs && retentionMs / 1000),
+          : figure(retentionMs && retentionMs / 1000, duration),
     },
   ]);
 }
 
 function groupsOf(topic) {
   const positions = new Map();
-  for (const position of topic.partitions.flatMap((partition) => partition.groups)) {
+  for (const position of topic.partitions.flatMap(groupPositions)) {
     if (!positions.has(position.group)) positions.set(position.group, []);
     positions.get(position.group).push(position);
   }
@@ -179,6 +189,7 @@ function groupsOf(topic) {
     group,
     partitions: own.length,
     lag: sum(own, ({ lag }) => lag),
+    doubt: own.length < topic.partitions.length && UNCOMMITTED,
   }));
 }
 
@@ -201,7 +212,7 @@ function groupsTab(topic, groups) {
       title: "Lag",
       isNumber: true,
       sort: ({ lag }) => lag,
-      cell: ({ lag }) => figure(count(lag)),
+      cell: ({ lag, doubt }) => figure(lag, count, doubt),
     },
   ];
   return h(
@@ -210,8 +221,8 @@ function groupsTab(topic, groups) {
       ? sortedTable(columns, groups, ({ group }) => group, "name")
       : emptyState({
           icon: "groups",
-          title: "No consumer groups",
-          text: "A group appears here when it commits an offset for this topic.",
+          title: groupsDoubt(topic) ? "No consumer groups are known" : "No consumer groups",
+          text: "A group appears here when it commits an offset for this topic. Groups that you may not describe are hidden.",
           commands: [
             `highwater consume ${topic.name} --group example --offset start${addressOption("kafka")}`,
           ],

@@ -7,18 +7,17 @@ import { topicsWithRates } from "../rates.js";
 import { link, param } from "../router.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
+import { figure, status } from "../ui/figure.js";
 import { icon } from "../ui/icons.js";
 import { sortedTable } from "../ui/table.js";
 import {
   chip,
   emptyState,
-  figure,
   matchesSearch,
   noMatches,
   pageHeader,
   pending,
   searchField,
-  status,
   toggle,
   topicLink,
 } from "../ui/widgets.js";
@@ -30,7 +29,7 @@ const numberColumn = (id, title, field, format, hint) => ({
   hint,
   isNumber: true,
   sort: (topic) => topic[field],
-  cell: (topic) => figure(format(topic[field])),
+  cell: (topic) => figure(topic[field], format),
 });
 
 const COLUMNS = [
@@ -132,9 +131,10 @@ export function topicChips(topic) {
 }
 
 /** The worst state of a topic's partitions. */
-export function healthChip({ offline, under_replicated }) {
-  if (offline == null || under_replicated == null) return status("Unknown", "neutral");
+export function healthChip({ offline, under_replicated, under_min_isr }) {
+  if (offline == null || under_replicated == null) return status();
   if (offline > 0) return status(`${count(offline)} offline`, "bad");
+  if (under_min_isr > 0) return status(`${count(under_min_isr)} refusing acks=all`, "bad");
   if (under_replicated > 0) return status(`${count(under_replicated)} under-replicated`, "warn");
   return status("In sync", "ok");
 }

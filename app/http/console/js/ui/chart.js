@@ -2,6 +2,7 @@
 
 import { h, redraw } from "../dom.js";
 import { byteRate, clock, rate } from "../format.js";
+import { UNREPORTED, figureText } from "./figure.js";
 
 export const [WIDTH, HEIGHT] = [1000, 100];
 export const GRID_STEPS = 4;
@@ -145,7 +146,7 @@ function tooltip(samples, series, position, format) {
             "div",
             h("i.swatch", { class: one.class }),
             one.label,
-            h("b", format(one.value(sample))),
+            h("b", figureText(one.value(sample), format, sample.isPartial && UNREPORTED)),
           ),
         ),
         sample.isPartial && h("div.muted", "Not all brokers reported"),

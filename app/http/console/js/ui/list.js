@@ -2,10 +2,10 @@
 
 import { sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
-import { plural } from "../format.js";
 import { route } from "../router.js";
 import { query } from "../store.js";
 import { mayAdminister } from "./dialog.js";
+import { tally } from "./figure.js";
 import { paged, table } from "./table.js";
 import {
   apiMessage,
@@ -41,6 +41,7 @@ export function listPage({
   text,
   actions,
   warning,
+  doubt,
   source,
   rows,
   key,
@@ -54,6 +55,7 @@ export function listPage({
   const list = () => {
     const { items, footer } = paged(found);
     if (items.length) return [table(columns, items, key), footer];
+    if (doubt) return emptyState({ icon: "warning", title: `No ${noun}s are known` });
     return route.params.get("q") ? noMatches(`${noun}s`) : emptyState(empty);
   };
   const content = [
@@ -65,7 +67,7 @@ export function listPage({
       h(
         "div.toolbar",
         searchField(`Search ${noun}s`, searchDelayMs),
-        found && h("span.summary", plural(found.length, noun)),
+        found && h("span.summary", tally(found.length, noun, doubt)),
       ),
       found ? list() : pending(source),
     ),

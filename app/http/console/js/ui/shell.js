@@ -6,8 +6,9 @@ import { h, redraw } from "../dom.js";
 import { count, duration } from "../format.js";
 import { link, route } from "../router.js";
 import { freshness, refresh } from "../store.js";
+import { status } from "./figure.js";
 import { icon } from "./icons.js";
-import { apiMessage, chip, iconButton, notice, status } from "./widgets.js";
+import { apiMessage, chip, iconButton, notice } from "./widgets.js";
 
 const THEME_KEY = "highwater.theme";
 const THEMES = { system: "Follow the system's theme", light: "Light theme", dark: "Dark theme" };
@@ -220,7 +221,7 @@ function refreshControls(ageMs, reload) {
 }
 
 function healthChip({ data, error }) {
-  const health = error ? ["Unknown", "neutral"] : HEALTH[data?.health.status];
+  const health = error ? [] : HEALTH[data?.health.status];
   return (
     health &&
     h("a", { id: "health", href: link("/"), title: "Health of the cluster" }, status(...health))

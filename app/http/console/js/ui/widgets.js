@@ -1,9 +1,10 @@
 // Small parts that several pages use.
 
 import { h, redraw } from "../dom.js";
-import { UNKNOWN, count, sentence } from "../format.js";
+import { count, sentence } from "../format.js";
 import { link, linkHere, navigate, param } from "../router.js";
 import { reloadShown } from "../store.js";
+import { figureText } from "./figure.js";
 import { icon } from "./icons.js";
 
 const COPIED_MS = 1500;
@@ -13,17 +14,6 @@ let lastCopy = { text: null, at: 0 };
 /** A label. `tone` is ok, warn, bad, kafka, mqtt or neutral. */
 export function chip(text, tone = "neutral", title = null) {
   return h("span.chip", { class: tone, title }, text);
-}
-
-/** A label with a dot, for a state. */
-export function status(text, tone) {
-  return h("span.chip.status", { class: tone }, text);
-}
-
-/** Formatted text, dimmed if it is unknown or zero so that other numbers stand out. */
-export function figure(text) {
-  if (text === UNKNOWN) return h("span.faint", { title: "Unknown" }, text);
-  return /^0( |$)/.test(text) ? h("span.faint", text) : text;
 }
 
 /** `name` with line break opportunities after its separators. */
@@ -66,7 +56,7 @@ export function card(title, aside, ...content) {
   return h("section.card", h("header.card-header", h("h2", title), aside), content);
 }
 
-/** A row of key figures, each `{label, value, note, tone, href}`; `tone` colours the note. */
+/** A row of key figures, each `{label, value, note, tone, href}`. `value` is a `figure`. */
 export function stats(items) {
   return h(
     "div.stats",
@@ -75,7 +65,7 @@ export function stats(items) {
         href ? "a.stat" : "div.stat",
         { href },
         h("span.label", label),
-        h("span.value", value === UNKNOWN ? figure(value) : value),
+        h("span.value", value),
         note && h("span.note", { class: tone }, note),
       ),
     ),
@@ -265,7 +255,7 @@ export function segments(name, current, options) {
   );
 }
 
-/** The tabs of a page, each `{label, href, isCurrent, count}`. */
+/** The tabs of a page, each `{label, href, isCurrent, count, doubt}`. */
 export function tabs(items) {
   return h(
     "nav.tabs",
@@ -275,7 +265,7 @@ export function tabs(items) {
         "a",
         { href: item.href, "aria-current": item.isCurrent && "page" },
         item.label,
-        item.count != null && h("span.count", count(item.count)),
+        item.count != null && h("span.count", figureText(item.count, count, item.doubt)),
       ),
     ),
   );
