@@ -21,11 +21,11 @@ def topic_create(side: Side, count: int) -> float:
     return cost_of(create).seconds
 
 
-def topic_delete(side: Side, count: int) -> float:
+def topic_delete(side: Side, count: int, is_command: bool) -> float:
     names = side.new_names(count)
     side.create(names)
     side.await_partitions(names)
-    if side.is_kafka:
+    if not is_command:
         return cost_of(lambda: [one.result() for one in side.admin.delete_topics(names, operation_timeout=LIMIT_S).values()]).seconds
     return cost_of(lambda: side.command("topic", "delete", "--yes", *names)).seconds
 
@@ -89,7 +89,10 @@ WITH_ACLS = Fixture(settings={"authorizer.enable": "true", "super.users": "User:
 
 TASKS = [
     Task("topic_create", topic_create, (50, 500), "topics", "s", ONE_REQUEST, Peer.KAFKA, fixture=EMPTY),
-    Task("topic_delete", topic_delete, (50, 500), "topics", "s", ONE_REQUEST, Peer.KAFKA, fixture=EMPTY),
+    Task("topic_delete", lambda side, size: topic_delete(side, size, is_command=not side.is_kafka), (50, 500), "topics", "s",
+         ONE_REQUEST, Peer.KAFKA, fixture=EMPTY),
+    Task("topic_delete_request", lambda side, size: topic_delete(side, size, is_command=False), (50, 500), "topics", "s",
+         "the same request to Kafka", Peer.KAFKA, fixture=EMPTY),
     Task("delete_records", delete_records, (100, 1000), "partitions", "s", "Kafka", Peer.KAFKA,
          "which stores the new start offsets up to a minute later"),
     Task("apply", lambda side, size: apply(side, size, is_repeated=False), (500, 5000), "topics", "s", "no peer", None, fixture=WITH_ACLS),
