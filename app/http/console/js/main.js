@@ -3,6 +3,7 @@
 import { watchLogin } from "./api.js";
 import { clearThroughput, sessionQuery } from "./cluster.js";
 import { escaped, h, mount, redraw } from "./dom.js";
+import { spelled } from "./names.js";
 import { aclsPage } from "./pages/acls.js";
 import { bridgesPage } from "./pages/bridges.js";
 import { brokersPage } from "./pages/brokers.js";
@@ -79,7 +80,7 @@ function notFoundPage() {
 }
 
 function setTitle(title) {
-  const text = `${escaped(title)} · Highwater`;
+  const text = `${escaped(spelled(title))} · Highwater`;
   if (document.title !== text) document.title = text;
 }
 

@@ -2,10 +2,12 @@
 
 import { post } from "../api.js";
 import { h } from "../dom.js";
+import { spelled } from "../names.js";
 import { link, param } from "../router.js";
 import { action, actionColumn } from "../ui/dialog.js";
 import { adminQuery, listPage } from "../ui/list.js";
 import { chip } from "../ui/widgets.js";
+import { unknownUserNotes } from "./unknown_user.js";
 
 const NAME_HINT = "`NAME*` is a prefix, and `*` is every name.";
 // The label, the usual operations and the syntax of the names.
@@ -37,7 +39,7 @@ export function aclsPage() {
       "A deny overrides every allow. Super users are exempt.",
       user !== null && [
         " Only the ACLs for ",
-        h("b", user),
+        h("b", spelled(user)),
         " and for everyone are listed. ",
         h("a", { href: link("/acls") }, "Show all"),
       ],
@@ -57,13 +59,13 @@ export function aclsPage() {
         cell: ({ user }) =>
           user === "*"
             ? h("span.absent", "everyone")
-            : h("div.clipped", { title: user }, h("b", user)),
+            : h("div.clipped", { title: user }, h("b", spelled(user))),
       },
       { title: "Operation", cell: ({ operation }) => operation },
       {
         title: "Resource",
         isWide: true,
-        cell: ({ resource }) => h("code", { title: resource }, resource),
+        cell: ({ resource }) => h("code", { title: resource }, spelled(resource)),
       },
       {
         title: "Host",
@@ -82,7 +84,8 @@ export function aclsPage() {
 }
 
 function toText({ permission, user, operation, resource, host }) {
-  return `${permission} ${user} ${operation} ${resource}${host === "*" ? "" : ` from ${host}`}`;
+  const from = host === "*" ? "" : ` from ${host}`;
+  return `${permission} ${spelled(user)} ${operation} ${spelled(resource)}${from}`;
 }
 
 function createAcl() {
@@ -94,6 +97,7 @@ function createAcl() {
       {
         name: "user",
         label: "User",
+        isName: true,
         required: true,
         placeholder: "A name, or * for everyone",
         isHalf: true,
@@ -116,6 +120,7 @@ function createAcl() {
       type !== "cluster" && {
         name: "name",
         label: "Name",
+        isName: true,
         required: true,
         hint: TYPES[type][2],
         isHalf: true,
@@ -128,12 +133,15 @@ function createAcl() {
       },
       { name: "host", label: "Client IP address", placeholder: "Any" },
     ],
-    submit: ({ type, name, host, ...acl }) =>
-      post("admin/acls/create", {
+    submit: async ({ type, name, host, ...acl }) => {
+      const { notes } = await post("admin/acls/create", {
         ...acl,
         resource: type === "cluster" ? type : `${type}:${name}`,
         host: host || "*",
-      }),
+      });
+      return { notes, warnings: await unknownUserNotes(acl.user) };
+    },
+    warnings: ({ warnings }) => warnings,
     done: (_, { notes }) => ["Added the ACL.", ...notes].join(" Note: "),
   };
 }

@@ -3,6 +3,7 @@
 import { post } from "../api.js";
 import { h } from "../dom.js";
 import { plural, shortTimestamp } from "../format.js";
+import { spelled } from "../names.js";
 import { link, param } from "../router.js";
 import { actionColumn } from "../ui/dialog.js";
 import { UNREPORTED } from "../ui/figure.js";
@@ -39,7 +40,7 @@ export function clientsPage() {
         title: "Protocol",
         cell: ({ protocol }) => chip(protocol === "kafka" ? "Kafka" : "MQTT", protocol),
       },
-      { title: "User", cell: (row) => h("div.clipped", row.user) },
+      { title: "User", cell: (row) => h("div.clipped", spelled(row.user)) },
       { title: "Address", cell: (row) => h("code", row.address) },
       { title: "Broker", isNumber: true, cell: (row) => row.broker },
       { title: "Connected at", isNumber: true, cell: (row) => shortTimestamp(row.connected_ms) },
@@ -52,7 +53,7 @@ export function clientsPage() {
 /** The dialog that closes a connection, or all of its user. */
 export function disconnect({ user, client_id, address, protocol }) {
   return {
-    title: `Disconnect ${client_id || address}`,
+    title: `Disconnect ${spelled(client_id || address)}`,
     label: "Disconnect",
     isDangerous: true,
     text: "MQTT wills are published. The client can connect again, unless you change its password or revoke its certificate.",
@@ -63,7 +64,7 @@ export function disconnect({ user, client_id, address, protocol }) {
         label: "Close",
         options: [
           ["one", "This connection"],
-          ["user", `All connections of the user ${user}`],
+          ["user", `All connections of the user ${spelled(user)}`],
         ],
       },
     ],
@@ -80,7 +81,7 @@ export function disconnect({ user, client_id, address, protocol }) {
 /** The dialog that deletes a stored MQTT session. */
 export function deleteSession({ client_id, user, deleted_offsets }, backlog) {
   return {
-    title: `Delete the session ${client_id}`,
+    title: `Delete the session ${spelled(client_id)}`,
     label: "Delete",
     isDangerous: true,
     confirm: client_id,

@@ -2,6 +2,7 @@
 
 import { get, post } from "../api.js";
 import { difference, plural, sum } from "../format.js";
+import { spelled } from "../names.js";
 import { link } from "../router.js";
 import { optionalNumber } from "../ui/dialog.js";
 import { figure } from "../ui/figure.js";
@@ -30,7 +31,7 @@ export function resetOffsets(details) {
   const { group, offsets } = details;
   const topics = [...new Set(offsets.map(({ topic }) => topic))];
   return {
-    title: `Reset the offsets of ${group}`,
+    title: `Reset the offsets of ${spelled(group)}`,
     label: "Reset offsets",
     text: "The group's consumers must be stopped. Nothing changes until you confirm the preview.",
     values: { topic: topics[0], to: "start" },
@@ -75,7 +76,7 @@ export function resetOffsets(details) {
 export function deleteGroup(details) {
   const { group } = details;
   return {
-    title: `Delete the group ${group}`,
+    title: `Delete the group ${spelled(group)}`,
     label: "Delete",
     isDangerous: true,
     confirm: group,

@@ -4,6 +4,7 @@ import { addressOption, hiddenDoubt, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { count, difference, duration, plural, ranges, sum } from "../format.js";
 import { UNCOMMITTED, splitLag } from "../lag.js";
+import { spelled } from "../names.js";
 import { choice, link, param, recordLink } from "../router.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
@@ -343,7 +344,7 @@ function members(group) {
       id: "client",
       title: "Client id",
       sort: (member) => member.client_id,
-      cell: (member) => h("div.clipped", { title: member.client_id }, member.client_id),
+      cell: (member) => h("div.clipped", { title: member.client_id }, spelled(member.client_id)),
     },
     {
       title: "Member id",

@@ -3,6 +3,7 @@
 import { addressOption, clusterQuery, hiddenDoubt } from "../cluster.js";
 import { h } from "../dom.js";
 import { count, duration, plural, sentence, shortTimestamp } from "../format.js";
+import { spelled } from "../names.js";
 import { linkHere, navigate, param, recordLink, route } from "../router.js";
 import { query } from "../store.js";
 import { UNREPORTED, figure } from "../ui/figure.js";
@@ -11,6 +12,7 @@ import { panel, panelLink, split } from "../ui/panel.js";
 import { explained, preview, protocolSections, valueSection } from "../ui/record.js";
 import { explanations, table, tableFrame } from "../ui/table.js";
 import {
+  VERBATIM,
   apiMessage,
   breakable,
   chip,
@@ -80,8 +82,7 @@ function nameField(path) {
       name: "path",
       placeholder: label,
       "aria-label": label,
-      autocomplete: "off",
-      spellcheck: "false",
+      ...VERBATIM,
       onkeydown: ({ key, target }) => {
         if (key === "Enter") navigate({ path: target.value || path });
       },
@@ -238,7 +239,7 @@ function details(path) {
     ((label) => h("a", { href: recordLink(kafka_topic, message) }, label));
   const close = linkHere({ path: null, open: [...openPaths()] });
   return panel(
-    h("code", path || "(empty level)"),
+    h("code", spelled(path) || "(empty level)"),
     close,
     !node.data
       ? pending(node)

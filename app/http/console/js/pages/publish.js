@@ -4,10 +4,11 @@ import { JsonText, post } from "../api.js";
 import { toInput } from "../bytes.js";
 import { h, redraw } from "../dom.js";
 import { sentence } from "../format.js";
+import { spaceWarning } from "../names.js";
 import { choice, link, navigate, param } from "../router.js";
 import { query } from "../store.js";
 import { icon } from "../ui/icons.js";
-import { iconButton, notice, segments, select } from "../ui/widgets.js";
+import { VERBATIM, apiMessage, iconButton, notice, segments, select } from "../ui/widgets.js";
 
 const ENCODINGS = [
   ["text", "Text"],
@@ -122,7 +123,7 @@ function bind(object, name) {
     object[name] = target.value;
     redraw();
   };
-  return { name, value: object[name], oninput, autocomplete: "off", spellcheck: "false" };
+  return { name, value: object[name], oninput, ...VERBATIM };
 }
 
 function kafkaFields(topic) {
@@ -163,6 +164,7 @@ function schemaFields(part, label, subjects) {
 }
 
 function mqttFields() {
+  const warning = spaceWarning(draft.mqttTopic);
   return h(
     "div.fields",
     { key: "mqtt" },
@@ -170,6 +172,7 @@ function mqttFields() {
       "label.field.whole",
       "MQTT topic",
       h("input", { ...bind(draft, "mqttTopic"), required: true, placeholder: "sensors/kitchen" }),
+      warning && notice("warn", apiMessage(warning)),
     ),
     h(
       "label.field.grow",

@@ -2,8 +2,10 @@
 
 import { post } from "../api.js";
 import { h } from "../dom.js";
+import { spelled } from "../names.js";
 import { action, actionColumn } from "../ui/dialog.js";
 import { adminQuery, listPage } from "../ui/list.js";
+import { unknownUserNotes } from "./unknown_user.js";
 
 const QUOTAS = [
   {
@@ -67,7 +69,7 @@ export function quotasPage() {
 }
 
 function toText({ entity }) {
-  return entity.join(" ");
+  return entity.map(spelled).join(" ");
 }
 
 function setQuotas(row) {
@@ -78,6 +80,7 @@ function setQuotas(row) {
     ...kind.split(" ").map((name) => ({
       name,
       label: COMPONENTS[name],
+      isName: true,
       required: true,
       hint: "`*` is the default for each one without a quota of its own.",
     })),
@@ -90,15 +93,17 @@ function setQuotas(row) {
       ...(row ? [] : entityFields(kind)),
       ...quotasOf(kind).map((one) => ({ ...one, placeholder: "Not set", isHalf: true })),
     ],
-    submit: ({ kind, ...values }) => {
+    submit: async ({ kind, ...values }) => {
       const given = quotasOf(kind).filter(({ name }) => values[name] || row?.quotas[name]);
       if (given.length === 0) throw new Error("Enter at least one limit.");
-      return post("admin/quotas/set", {
+      await post("admin/quotas/set", {
         entity: row?.entity ?? kind.split(" ").map((name) => `${name}:${values[name]}`),
         quotas: Object.fromEntries(given.map(({ name }) => [name, values[name] || null])),
       });
+      return unknownUserNotes(kind.includes("user") ? values.user : undefined);
     },
     done: () => "Saved the quotas.",
+    warnings: (notes) => notes,
   };
 }
 

@@ -2,6 +2,7 @@
 
 import { post } from "../api.js";
 import { h } from "../dom.js";
+import { spelled } from "../names.js";
 import { action, actionColumn, optionalNumber } from "../ui/dialog.js";
 import { adminQuery, listPage } from "../ui/list.js";
 import { chip, topicLink } from "../ui/widgets.js";
@@ -29,7 +30,8 @@ export function rulesPage() {
       {
         title: "MQTT topic filter",
         isWide: true,
-        cell: ({ filter }) => (filter ? h("code", filter) : h("span.absent", "any other name")),
+        cell: ({ filter }) =>
+          filter ? h("code", spelled(filter)) : h("span.absent", "any other name"),
       },
       { title: "Kafka topic", isWide: true, cell: ({ topic }) => topicLink(topic) },
       {
@@ -56,7 +58,7 @@ export function rulesPage() {
 
 function setRule(rule) {
   return {
-    title: rule ? `Edit the rule for ${rule.filter}` : "Add a mapping rule",
+    title: rule ? `Edit the rule for ${spelled(rule.filter)}` : "Add a mapping rule",
     label: "Save",
     text: "Stored messages are not moved. A rule with the same filter is replaced.",
     values: {
@@ -77,6 +79,7 @@ function setRule(rule) {
       },
       {
         name: "filter",
+        isName: true,
         label: kind === "store" ? "MQTT topic filter" : "Prefix",
         placeholder: kind === "store" ? "sensors/#" : "kafka",
         required: true,
@@ -116,7 +119,7 @@ function setRule(rule) {
 
 function deleteRule({ filter, topic }) {
   return {
-    title: `Delete the rule for ${filter}`,
+    title: `Delete the rule for ${spelled(filter)}`,
     label: "Delete",
     isDangerous: true,
     text: `The next matching rule then applies to new messages. The Kafka topic ${topic} is kept.`,

@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { timestamp } from "../format.js";
 import { choice, navigate, param } from "../router.js";
 import { icon } from "../ui/icons.js";
-import { select } from "../ui/widgets.js";
+import { VERBATIM, select } from "../ui/widgets.js";
 
 const LIMITS = ["50", "200", "500"];
 const POSITIONS = [
@@ -131,8 +131,7 @@ function filterField({ filter }) {
       name: "filter",
       placeholder: "Filter by key, value or header",
       "aria-label": "Filter",
-      autocomplete: "off",
-      spellcheck: "false",
+      ...VERBATIM,
       value: filter ?? "",
       oninput: ({ target }) => {
         if (target.value === "") navigate(typed(target.form));

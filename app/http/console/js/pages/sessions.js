@@ -3,6 +3,7 @@
 import { addressOption } from "../cluster.js";
 import { h } from "../dom.js";
 import { UNKNOWN, count, duration, timestamp } from "../format.js";
+import { spelled } from "../names.js";
 import { link, linkHere, param } from "../router.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
@@ -38,7 +39,7 @@ const COLUMNS = [
       h("div.line", sessionLink(session.client_id, session.user), sessionChips(session)),
   },
   { title: "State", cell: stateChip },
-  { title: "User", cell: ({ user }) => h("div.clipped.muted", user ?? UNKNOWN) },
+  { title: "User", cell: ({ user }) => h("div.clipped.muted", spelled(user ?? UNKNOWN)) },
   { title: "Version", cell: (session) => figure(session.protocol_version, String) },
   { title: "Broker", isNumber: true, cell: ({ broker }) => figure(broker) },
   {
@@ -164,7 +165,8 @@ function loadedSession(session) {
     {
       title: "Topic filter",
       isWide: true,
-      cell: ({ filter }) => h("a", { href: treeLink(filter), title: filter }, h("code", filter)),
+      cell: ({ filter }) =>
+        h("a", { href: treeLink(filter), title: filter }, h("code", spelled(filter))),
     },
     { title: "Maximum QoS", isNumber: true, cell: ({ qos }) => qos },
   ];
@@ -212,7 +214,7 @@ function loadedSession(session) {
         h(
           "div.part",
           properties([
-            ["User", session.user],
+            ["User", spelled(session.user)],
             ["Broker", session.broker],
             ["Address", session.address && h("code", session.address)],
             ["MQTT version", figure(session.protocol_version, String)],

@@ -2,6 +2,7 @@
 
 import { h } from "../dom.js";
 import { count, duration, plural } from "../format.js";
+import { spelled } from "../names.js";
 import { figure, status } from "../ui/figure.js";
 import { sorted, table } from "../ui/table.js";
 import { card, matchesSearch, pending } from "../ui/widgets.js";
@@ -46,7 +47,7 @@ const COLUMNS = [
   {
     title: "Site",
     hint: "The user of the site's link",
-    cell: ({ site }) => h("b.clipped", site),
+    cell: ({ site }) => h("b.clipped", spelled(site)),
   },
   { title: "State", cell: ({ state }) => status(...STATES[state]) },
   {

@@ -4,6 +4,7 @@ import { addressOption, metadataDoubt, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, difference, duration, plural, rate, sum } from "../format.js";
 import { UNCOMMITTED } from "../lag.js";
+import { spelled } from "../names.js";
 import { perSecond } from "../rates.js";
 import { choice, link, param } from "../router.js";
 import { query } from "../store.js";
@@ -89,7 +90,7 @@ function loadedTopic({ data: topic, earlier }) {
   ];
   const text = topic.mqtt_filters?.length > 0 && [
     "Stores MQTT messages that match ",
-    topic.mqtt_filters.map((filter, index) => [index > 0 && ", ", h("code", filter)]),
+    topic.mqtt_filters.map((filter, index) => [index > 0 && ", ", h("code", spelled(filter))]),
   ];
   const actions = !topic.is_internal && [
     action("delete", "Delete", () => deleteTopic(topic), "danger"),

@@ -3,6 +3,7 @@
 import { post } from "../api.js";
 import { sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
+import { spelled } from "../names.js";
 import { link } from "../router.js";
 import { action, actionColumn } from "../ui/dialog.js";
 import { adminQuery, listPage } from "../ui/list.js";
@@ -19,7 +20,7 @@ export function usersPage() {
     rows: source.data?.users,
     key: ({ name }) => name,
     columns: [
-      { title: "User", isWide: true, cell: ({ name }) => h("b", name) },
+      { title: "User", isWide: true, cell: ({ name }) => h("b", spelled(name)) },
       {
         title: "Mechanisms",
         cell: ({ mechanisms }) =>
@@ -33,8 +34,8 @@ export function usersPage() {
         cell: ({ name }) => h("a", { href: link("/acls", { user: name }) }, "ACLs"),
       },
       ...actionColumn(({ name }) => [
-        ["edit", `Change the password of ${name}`, () => setPassword(name)],
-        ["delete", `Delete ${name}`, () => deleteUser(name)],
+        ["edit", `Change the password of ${spelled(name)}`, () => setPassword(name)],
+        ["delete", `Delete ${spelled(name)}`, () => deleteUser(name)],
       ]),
     ],
     empty: { icon: "user", title: "No users", text: "Users can log in on listeners with SASL." },
@@ -49,7 +50,7 @@ function setPassword(existing) {
   const isNew = existing === null;
   const secret = { type: "password", autocomplete: "new-password", required: true, isHalf: true };
   return {
-    title: isNew ? "Create a user" : `Change the password of ${existing}`,
+    title: isNew ? "Create a user" : `Change the password of ${spelled(existing)}`,
     label: isNew ? "Create" : "Change password",
     text: [
       isNew ? "The password cannot be shown again." : "New logins need the new password at once.",
@@ -58,7 +59,7 @@ function setPassword(existing) {
     ],
     values: { name: existing },
     fields: () => [
-      isNew && { name: "name", label: "Name", required: true },
+      isNew && { name: "name", label: "Name", isName: true, required: true },
       { name: "password", label: "Password", ...secret },
       { name: "repeated", label: "Repeat the password", ...secret },
       !isNew && {
@@ -72,18 +73,19 @@ function setPassword(existing) {
       if (password !== repeated) throw new Error("The passwords differ.");
       return post("admin/users/set", { name, password, grace: grace || null, is_new: isNew });
     },
-    done: ({ name }) => `${isNew ? "Created" : "Changed the password of"} the user \`${name}\`.`,
+    done: ({ name }) =>
+      `${isNew ? "Created" : "Changed the password of"} the user \`${spelled(name)}\`.`,
   };
 }
 
 function deleteUser(name) {
   return {
-    title: `Delete the user ${name}`,
+    title: `Delete the user ${spelled(name)}`,
     label: "Delete",
     isDangerous: true,
     confirm: name,
     text: ["Its connections are closed. Its ACLs and quotas remain.", ownUserNote(name)],
     submit: () => post("admin/users/delete", { name }),
-    done: () => `Deleted the user \`${name}\`.`,
+    done: () => `Deleted the user \`${spelled(name)}\`.`,
   };
 }

@@ -2,9 +2,10 @@
 
 import { sessionQuery } from "../cluster.js";
 import { h, redraw, redrawNow } from "../dom.js";
+import { spaceWarning } from "../names.js";
 import { reloadShown } from "../store.js";
 import { icon } from "./icons.js";
-import { apiMessage, iconButton, notice, select } from "./widgets.js";
+import { VERBATIM, apiMessage, iconButton, notice, select } from "./widgets.js";
 
 const RESULT_MS = 8000;
 
@@ -39,7 +40,7 @@ export function actionColumn(actions) {
  * Opens a dialog, which is described by:
  *
  * - `title`, `text`, and `label` for its button. `isDangerous` makes the button red.
- * - `values`, the initial texts, and `fields(values)`, a list of `{name, label, hint, options, ...attributes}`.
+ * - `values`, the initial texts, and `fields(values)`, a list of `{name, label, hint, options, isName, ...attributes}`.
  * - `confirm`, a name that the user must type, for a change that destroys data.
  * - `plan(values)` and `preview(plan)`. The user must see the plan for the current values first.
  * - `dryRun(values)`, which returns `{losses}`. Only if there are any, they are shown and need `confirm`.
@@ -128,7 +129,7 @@ function dialog(form) {
   );
 }
 
-function field(form, { name, label, hint, options, isHalf, ...more }) {
+function field(form, { name, label, hint, options, isHalf, isName, ...more }) {
   const oninput = ({ target }) => {
     form.values = { ...form.values, [name]: target.value };
     if (name !== "confirm") form.planned = form.losses = null;
@@ -138,15 +139,16 @@ function field(form, { name, label, hint, options, isHalf, ...more }) {
     name,
     value: form.values[name] ?? "",
     oninput,
-    autocomplete: "off",
-    spellcheck: "false",
+    ...VERBATIM,
     ...more,
   };
+  const warning = isName && spaceWarning(attributes.value);
   return h(
     "label.field",
     { key: name, class: isHalf && "half" },
     h("span", label),
     options ? select(attributes, options) : h(more.rows ? "textarea" : "input", attributes),
+    warning && h("span.hint.warning", { role: "status" }, apiMessage(warning)),
     hint && h("span.hint", apiMessage(hint)),
   );
 }

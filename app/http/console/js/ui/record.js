@@ -3,6 +3,7 @@
 import { hexDump, indentJson, isJson, toArray, toHex, toText } from "../bytes.js";
 import { block, h } from "../dom.js";
 import * as format from "../format.js";
+import { spelled } from "../names.js";
 import { choice } from "../router.js";
 import { apiMessage, chip, copyButton, iconButton, properties, segments } from "./widgets.js";
 
@@ -218,9 +219,9 @@ function kafkaView({ partition, offset, timestamp_ms, kafka }) {
 
 function mqttView(mqtt) {
   return properties([
-    ["Topic", code(mqtt.topic)],
+    ["Topic", code(spelled(mqtt.topic))],
     ["Delivery", `QoS ${mqtt.qos}${mqtt.retain ? ", retained" : ""}`],
-    ["Publisher", code(mqtt.client_id)],
+    ["Publisher", code(mqtt.client_id && spelled(mqtt.client_id))],
     ["Content type", code(mqtt.content_type)],
     [
       "Payload format",

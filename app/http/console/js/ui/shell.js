@@ -4,6 +4,7 @@ import { logOut, storage } from "../api.js";
 import { clusterQuery } from "../cluster.js";
 import { h, redraw } from "../dom.js";
 import { count, duration } from "../format.js";
+import { spelled } from "../names.js";
 import { link, route } from "../router.js";
 import { freshness, refresh } from "../store.js";
 import { status } from "./figure.js";
@@ -175,7 +176,7 @@ function account(session) {
       h(
         "div.account",
         h("span.avatar", { "aria-hidden": true }, [...session.user][0]),
-        h("span.user", { title: session.user }, session.user),
+        h("span.user", { title: session.user }, spelled(session.user)),
         iconButton("logout", "Log out", logOut, { id: "logout" }),
       ),
     h(
@@ -197,7 +198,7 @@ function breadcrumbs(page) {
     heading && [h("span.muted", heading), icon("right")],
     item &&
       item.path !== route.path && [h("a", { href: link(item.path) }, item.label), icon("right")],
-    h("span.current", page.title),
+    h("span.current", spelled(page.title)),
   );
 }
 

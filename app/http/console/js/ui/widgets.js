@@ -2,10 +2,19 @@
 
 import { h, redraw } from "../dom.js";
 import { count, sentence } from "../format.js";
+import { spelled } from "../names.js";
 import { link, linkHere, navigate, param } from "../router.js";
 import { reloadShown } from "../store.js";
 import { figureText } from "./figure.js";
 import { icon } from "./icons.js";
+
+/** The attributes of a field whose text the browser and the keyboard must not change. */
+export const VERBATIM = {
+  autocomplete: "off",
+  autocapitalize: "none",
+  autocorrect: "off",
+  spellcheck: "false",
+};
 
 const COPIED_MS = 1500;
 const BREAKABLE_LEN_MAX = 255;
@@ -16,8 +25,9 @@ export function chip(text, tone = "neutral", title = null) {
   return h("span.chip", { class: tone, title }, text);
 }
 
-/** `name` with line break opportunities after its separators. */
-export function breakable(name) {
+/** A name with its spaces `spelled`, and with line break opportunities after its separators. */
+export function breakable(given) {
+  const name = spelled(given);
   if (name.length > BREAKABLE_LEN_MAX) return name;
   return name.split(/(?<=[^._/][._/])/).map((part, index) => [index > 0 && h("wbr"), part]);
 }
@@ -188,8 +198,7 @@ export function searchField(label, delayMs = 0) {
       name: "q",
       placeholder: label,
       "aria-label": label,
-      autocomplete: "off",
-      spellcheck: "false",
+      ...VERBATIM,
       value: param("q") ?? "",
       oninput,
     }),
