@@ -40,7 +40,7 @@ def test_a_login_leads_to_the_requested_page_and_a_logout_revokes_it(tab, broker
     tab.activate("#logout")
     assert "secret" not in tab.sees("Log in", within="body")
     assert token(tab) is None
-    assert brokers.api("topics", headers=bearer)[0] == 401
+    tab.until("0", lambda _: brokers.api("topics", headers=bearer)[0] == 401)
     # The next user of this tab sees nothing that was loaded before.
     log_in(tab, "alice", PASSWORD)
     assert "content of" not in tab.sees("Not authorized")

@@ -50,8 +50,9 @@ export function getFile(path, params, signal) {
 }
 
 /** The body of the response to `POST api/PATH`. Throws ApiError. */
-export function post(path, body = {}) {
+export function post(path, body = {}, options = {}) {
   return request(path, {
+    ...options,
     method: "POST",
     headers: { "Content-Type": "application/json" },
     body: toJson(body),
@@ -65,9 +66,10 @@ export async function logIn(user, password) {
   onLoginChange({});
 }
 
-/** Revokes the token, and discards it even if the broker is unreachable. */
-export async function logOut() {
-  await post("logout").catch(() => {});
+/** Discards the token at once, and then revokes it if the broker responds. */
+export function logOut() {
+  // The request takes the token before this returns.
+  post("logout", {}, { keepalive: true }).catch(() => {});
   storage.removeItem(TOKEN_KEY);
   onLoginChange({});
 }

@@ -7,8 +7,10 @@ import { sentence } from "../format.js";
 import { spaceWarning } from "../names.js";
 import { choice, link, navigate, param } from "../router.js";
 import { query } from "../store.js";
+import { openDialog } from "../ui/dialog.js";
 import { icon } from "../ui/icons.js";
 import { VERBATIM, apiMessage, iconButton, notice, segments, select } from "../ui/widgets.js";
+import { clearRetained } from "./retained.js";
 
 const ENCODINGS = [
   ["text", "Text"],
@@ -246,8 +248,16 @@ function schemaInput(form, part) {
   return { schema: { subject, message, json: new JsonText(form[part]) } };
 }
 
+function valueInput(form) {
+  return schemaInput(form, "value") ?? toInput(form.value, form.encoding);
+}
+
+function isEmpty(input) {
+  return (input.text ?? input.base64) === "";
+}
+
 function send(form, isMqtt) {
-  const value = schemaInput(form, "value") ?? toInput(form.value, form.encoding);
+  const value = valueInput(form);
   if (isMqtt) {
     return post("mqtt/publish", {
       topic: form.mqttTopic,
@@ -271,6 +281,12 @@ async function publish(form, topic, isMqtt, onPublished) {
   Object.assign(form, { isBusy: true, error: null, written: null });
   redraw();
   try {
+    if (isMqtt && form.retain && isEmpty(valueInput(form))) {
+      const seen = { ...form };
+      form.isBusy = false;
+      openDialog(clearRetained(seen.mqttTopic, () => send(seen, true).then(onPublished)));
+      return;
+    }
     const written = await send(form, isMqtt);
     const record = `${written.partition}:${written.offset}`;
     const isFormShown = param("publish") && param("name") === topic.name;

@@ -94,8 +94,10 @@ function setQuotas(row) {
       ...quotasOf(kind).map((one) => ({ ...one, placeholder: "Not set", isHalf: true })),
     ],
     submit: async ({ kind, ...values }) => {
-      const given = quotasOf(kind).filter(({ name }) => values[name] || row?.quotas[name]);
-      if (given.length === 0) throw new Error("Enter at least one limit.");
+      // A field that was not edited is not sent, because someone else may have changed it since.
+      const isEdited = ({ name }) => (values[name] ?? "") !== (row?.quotas[name] ?? "");
+      const given = quotasOf(kind).filter(isEdited);
+      if (given.length === 0) throw new Error(`${row ? "Change" : "Enter"} at least one limit.`);
       await post("admin/quotas/set", {
         entity: row?.entity ?? kind.split(" ").map((name) => `${name}:${values[name]}`),
         quotas: Object.fromEntries(given.map(({ name }) => [name, values[name] || null])),

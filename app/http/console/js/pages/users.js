@@ -84,7 +84,11 @@ function deleteUser(name) {
     label: "Delete",
     isDangerous: true,
     confirm: name,
-    text: ["Its connections are closed. Its ACLs and quotas remain.", ownUserNote(name)],
+    text: [
+      "Its connections are closed. Its ACLs and quotas remain.",
+      ownUserNote(name),
+      ownUserNote(name) && " Make sure that another user can administer the cluster.",
+    ],
     submit: () => post("admin/users/delete", { name }),
     done: () => `Deleted the user \`${spelled(name)}\`.`,
   };

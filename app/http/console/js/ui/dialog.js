@@ -47,7 +47,7 @@ export function actionColumn(actions) {
  * - `submit(values, plan)`, which makes the change, and `done(values, response)`, which describes it.
  * - `warnings(response)`, a list of sentences that are shown with that description.
  */
-function openDialog(description) {
+export function openDialog(description) {
   current = { ...description, values: { ...description.values } };
   // A name with other characters may be impossible to type.
   if (current.confirm != null && !/^[!-~]+$/.test(current.confirm)) current.confirm = "delete";
