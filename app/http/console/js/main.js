@@ -22,8 +22,9 @@ import { rulesPage } from "./pages/rules.js";
 import { sessionPage, sessionsPage } from "./pages/sessions.js";
 import { topicPage } from "./pages/topic.js";
 import { topicsPage } from "./pages/topics.js";
+import { discardTreeSearch } from "./pages/tree_search.js";
 import { usersPage } from "./pages/users.js";
-import { link, route } from "./router.js";
+import { link, param, route } from "./router.js";
 import { beginDraw, clearCache, reloadShown } from "./store.js";
 import { closeDialog, overlays } from "./ui/dialog.js";
 import { shell } from "./ui/shell.js";
@@ -62,6 +63,7 @@ function app() {
   }
   const page = (PAGES.get(route.path) ?? notFoundPage)();
   closeMessagesUnlessShown();
+  if (route.path !== "/mqtt/tree" || !param("q")) discardTreeSearch();
   setTitle(page.title);
   return [shell(page, session, reload), overlays()];
 }
@@ -87,6 +89,7 @@ function setTitle(title) {
 function reload() {
   reloadShown();
   reloadMessages();
+  discardTreeSearch();
 }
 
 watchLogin(({ hasExpired = false }) => {
@@ -95,6 +98,7 @@ watchLogin(({ hasExpired = false }) => {
   clearThroughput();
   closeMessages();
   discardDownload();
+  discardTreeSearch();
   if (!hasExpired) discardDraft();
   closeDialog();
 });

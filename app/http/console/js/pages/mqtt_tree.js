@@ -1,16 +1,18 @@
 // The tree of MQTT topic names and subscriptions. Each open level is one query.
 
-import { addressOption, clusterQuery, hiddenDoubt } from "../cluster.js";
+import { addressOption, clusterQuery, hiddenDoubt, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { count, duration, plural, sentence, shortTimestamp } from "../format.js";
 import { spelled } from "../names.js";
+import { API_PAGE_LEN, queryPages } from "../paging.js";
 import { linkHere, navigate, param, recordLink, route } from "../router.js";
-import { query } from "../store.js";
+import { query, reloadShown } from "../store.js";
+import { openDialog } from "../ui/dialog.js";
 import { UNREPORTED, figure } from "../ui/figure.js";
 import { icon } from "../ui/icons.js";
 import { panel, panelLink, split } from "../ui/panel.js";
 import { explained, preview, protocolSections, valueSection } from "../ui/record.js";
-import { explanations, table, tableFrame } from "../ui/table.js";
+import { explanations, sorted, table, tableFrame } from "../ui/table.js";
 import {
   VERBATIM,
   apiMessage,
@@ -21,13 +23,22 @@ import {
   notice,
   pageHeader,
   pending,
+  searchField,
   sessionLink,
 } from "../ui/widgets.js";
 import { chartSection } from "./mqtt_chart.js";
+import { mqttPublishForm } from "./publish.js";
+import { clearRetained } from "./retained.js";
+import { treeSearch } from "./tree_search.js";
 
 const PAGE_LEN = 100;
+// A level is sorted as a whole up to this many pages of the API, which orders by character.
+const SORTED_PAGE_COUNT = 4;
+// Below this width, records.css lets the panel cover the tree.
+const NARROW = matchMedia("(max-width: 1150px)");
 const INTERVAL_MS = 4000;
 const SUBSCRIBERS_SHOWN = 100;
+const SEARCH_DELAY_MS = 300;
 const HISTORY_LEN = 20;
 const TABLE_PX = 880;
 const TERMS = [
@@ -55,7 +66,7 @@ export function mqttTreePage() {
   const content = [
     pageHeader("MQTT topic tree", {
       text: "The names that devices publish to, retained messages and subscriptions, by topic level.",
-      actions: nameField(path),
+      actions: [nameField(path), publishLink("publish", "a.button.primary")],
     }),
     root.data &&
       !root.data.is_complete &&
@@ -64,12 +75,49 @@ export function mqttTreePage() {
     split(
       h(
         "section.card",
-        !root.data ? pending(root) : root.data.children.length ? tree() : emptyTree(root.data),
+        h("div.toolbar", searchField("Find a part of a name", SEARCH_DELAY_MS)),
+        listing(root),
       ),
-      path !== null && details(path),
+      param("publish") ? publishPanel(path) : path !== null && details(path),
     ),
   ];
   return { title: "Topic tree", section: "/mqtt/tree", content };
+}
+
+function listing(root) {
+  if (!root.data) return pending(root);
+  if (param("q")) return treeSearch(param("q"));
+  return root.data.children.length ? tree() : emptyTree(root.data);
+}
+
+function mayPublish() {
+  return sessionQuery().data.mode !== "read";
+}
+
+function publishLink(id, selector) {
+  const attributes = { id, ...panelLink({ publish: "mqtt" }) };
+  return mayPublish() && h(selector, attributes, icon("send"), "Publish");
+}
+
+function publishPanel(path) {
+  const form = mqttPublishForm(isName(path) ? path : "", reloadShown);
+  return panel("Publish a message", linkHere({ publish: null }), form);
+}
+
+function isName(path) {
+  return /^[^+#]+$/.test(path ?? "");
+}
+
+function nameActions(path, isRetained) {
+  const clear = { id: "clear", type: "button", onclick: () => openDialog(clearRetained(path)) };
+  return h(
+    "section.part",
+    h(
+      "div.line",
+      publishLink("publish-here", "a.button.small"),
+      isRetained && h("button.button.small.danger", clear, "Clear the retained message"),
+    ),
+  );
 }
 
 // A name that is too old for the tree may still have a history.
@@ -84,15 +132,15 @@ function nameField(path) {
       "aria-label": label,
       ...VERBATIM,
       onkeydown: ({ key, target }) => {
-        if (key === "Enter") navigate({ path: target.value || path });
+        if (key === "Enter") navigate({ path: target.value || path, publish: null });
       },
     }),
   );
 }
 
 // `path` is null for the root. The empty path is the first level of a topic such as "/a".
-function level(path, after = null) {
-  return query("mqtt/tree", { path, after, limit: PAGE_LEN }, { intervalMs: INTERVAL_MS });
+function level(path) {
+  return query("mqtt/tree", { path, limit: API_PAGE_LEN }, { intervalMs: INTERVAL_MS });
 }
 
 // The levels in the parameter `open` are expanded, and so are the ancestors of the selected level.
@@ -129,22 +177,25 @@ function rows(path, depth, open) {
       { key: `remark ${id}`, style: indent },
       h("td", { colspan: 6 }, h("div.line.muted", h("span.leaf"), content)),
     );
-  const result = [];
-  let after = null;
-  for (let page = 0; page <= more.filter((entry) => entry === id).length; page++) {
-    const { data, error } = level(path, after);
-    if (!data) return [...result, remark(error ? sentence(error.message) : "Loading…")];
-    for (const child of data.children) {
-      const isOpen = child.has_children && open.has(child.path);
-      result.push(
-        row(child, data, indent, isOpen, open),
-        ...(isOpen ? rows(child.path, depth + 1, open) : []),
-      );
-    }
-    after = data.next;
-    if (after == null) return result;
-  }
-  return [...result, remark(h("a", { href: linkHere({ more: [...more, id] }) }, "Show more"))];
+  const shownCount = PAGE_LEN * (1 + more.filter((entry) => entry === id).length);
+  const pageCount = Math.max(SORTED_PAGE_COUNT, Math.ceil(shownCount / API_PAGE_LEN));
+  const { responses, waiting, isWhole } = queryPages("mqtt/tree", { path }, pageCount, INTERVAL_MS);
+  const children = responses.flatMap((data) => data.children.map((child) => ({ child, data })));
+  const shown = sorted(children, ({ child }) => child.level).slice(0, shownCount);
+  const result = shown.flatMap(({ child, data }) => {
+    const isOpen = child.has_children && open.has(child.path);
+    const below = isOpen ? rows(child.path, depth + 1, open) : [];
+    return [row(child, data, indent, isOpen, open), ...below];
+  });
+  if (waiting) result.push(remark(waiting.error ? sentence(waiting.error.message) : "Loading…"));
+  else if (!isWhole || children.length > shownCount)
+    result.push(
+      remark([
+        h("a", { href: linkHere({ more: [...more, id] }) }, "Show more"),
+        !isWhole && `(only ${count(children.length)} are sorted, so some may be missing between)`,
+      ]),
+    );
+  return result;
 }
 
 function row(child, response, indent, isOpen, open) {
@@ -162,10 +213,12 @@ function row(child, response, indent, isOpen, open) {
         : { open: [...open, path] },
       { replace: true },
     );
-  const target = panelLink({
-    path,
-    open: [...new Set(child.has_children ? [...open, path] : open)],
-  });
+  const opened = [...new Set(child.has_children ? [...open, path] : open)];
+  // The panel would cover the names that the tap reveals, so it takes a second tap.
+  const target =
+    NARROW.matches && child.has_children && !isOpen
+      ? { href: linkHere({ open: opened }) }
+      : panelLink({ path, open: opened, publish: null });
   const isSelected = param("path") === path;
   const message = child.latest ?? child.preview;
   return h(
@@ -244,6 +297,7 @@ function details(path) {
     !node.data
       ? pending(node)
       : [
+          mayPublish() && isName(path) && nameActions(path, message != null),
           path !== "" && chartSection(path),
           message
             ? [
@@ -252,7 +306,7 @@ function details(path) {
                 browse && h("section.part", browse(`Show the record in ${kafka_topic}`)),
               ]
             : h("section.part", h("p.muted", `No retained message${doubt ? " is known" : ""}.`)),
-          /^[^+#]+$/.test(path) && history(path),
+          isName(path) && history(path),
           h(
             "section.part.subscribers",
             h(

@@ -4,7 +4,7 @@ import { JsonText, post } from "../api.js";
 import { toInput } from "../bytes.js";
 import { h, redraw } from "../dom.js";
 import { sentence } from "../format.js";
-import { spaceWarning } from "../names.js";
+import { spaceWarning, spelled } from "../names.js";
 import { choice, link, navigate, param } from "../router.js";
 import { query } from "../store.js";
 import { openDialog } from "../ui/dialog.js";
@@ -28,25 +28,17 @@ const QOS_LEVELS = [
 // a payload may be large or secret.
 let draft = null;
 
+/** The form for an MQTT message to `name`, whichever Kafka topic stores it, if any exists yet. */
+export function mqttPublishForm(name, onPublished) {
+  const topic = { name: null, can_publish: true };
+  if (draft?.topic !== null) draft = newDraft(null);
+  if (draft.suggested !== name) draft.mqttTopic = draft.suggested = name;
+  return publishForm(topic, onPublished);
+}
+
 /** The form for `topic`. `onPublished` is called before the new record is shown. */
 export function publishForm(topic, onPublished) {
-  if (draft?.topic !== topic.name) {
-    draft = {
-      topic: topic.name,
-      key: "",
-      toPartition: "",
-      value: "",
-      encoding: "text",
-      mqttTopic: "",
-      qos: "1",
-      retain: false,
-      contentType: "",
-      pairs: [],
-      isBusy: false,
-      error: null,
-      written: null,
-    };
-  }
+  if (draft?.topic !== topic.name) draft = newDraft(topic.name);
   const registry = query(
     "../registry/subjects",
     {},
@@ -56,7 +48,8 @@ export function publishForm(topic, onPublished) {
   for (const part of registry.data ? ["key", "value"] : [])
     draft[`${part}Subject`] ??= subjects.find((name) => name === `${topic.name}-${part}`) ?? "";
   const hasMqtt = mayPublishMqtt(topic);
-  const isMqtt = hasMqtt && choice("publish", ["kafka", "mqtt"]) === "mqtt";
+  const hasKafka = topic.name !== null;
+  const isMqtt = !hasKafka || (hasMqtt && choice("publish", ["kafka", "mqtt"]) === "mqtt");
   if (isMqtt && draft.encoding === "null") draft.encoding = "text";
   const onsubmit = (event) => {
     event.preventDefault();
@@ -66,6 +59,7 @@ export function publishForm(topic, onPublished) {
     "form.publish",
     { onsubmit },
     hasMqtt &&
+      hasKafka &&
       segments("publish", isMqtt ? "mqtt" : "kafka", [
         ["mqtt", "As an MQTT client"],
         ["kafka", "As a Kafka producer"],
@@ -118,6 +112,24 @@ export function mayPublishMqtt(topic) {
 /** Discards what the user has typed. */
 export function discardDraft() {
   draft = null;
+}
+
+function newDraft(topic) {
+  return {
+    topic,
+    key: "",
+    toPartition: "",
+    value: "",
+    encoding: "text",
+    mqttTopic: "",
+    qos: "1",
+    retain: false,
+    contentType: "",
+    pairs: [],
+    isBusy: false,
+    error: null,
+    written: null,
+  };
 }
 
 function bind(object, name) {
@@ -278,6 +290,7 @@ function send(form, isMqtt) {
 }
 
 async function publish(form, topic, isMqtt, onPublished) {
+  const { mqttTopic } = form;
   Object.assign(form, { isBusy: true, error: null, written: null });
   redraw();
   try {
@@ -291,7 +304,10 @@ async function publish(form, topic, isMqtt, onPublished) {
     const record = `${written.partition}:${written.offset}`;
     const isFormShown = param("publish") && param("name") === topic.name;
     form.warning = written.warning;
-    if (written.topic === null) {
+    if (topic.name === null) {
+      form.written = `Published to ${spelled(mqttTopic)}.`;
+      onPublished();
+    } else if (written.topic === null) {
       form.written = "Published.";
     } else if (!isFormShown || !topic.can_read || written.warning) {
       form.written = `Written to ${written.topic}, partition ${written.partition}, offset ${written.offset}.`;
