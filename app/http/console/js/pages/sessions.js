@@ -2,28 +2,29 @@
 
 import { addressOption } from "../cluster.js";
 import { h } from "../dom.js";
-import { UNKNOWN, count, duration, timestamp } from "../format.js";
+import { UNKNOWN, count, duration, plural, timestamp } from "../format.js";
 import { spelled } from "../names.js";
-import { link, linkHere, param } from "../router.js";
+import { choice, link, linkHere, navigate, param } from "../router.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
 import { UNREPORTED, figure, figureText, status, tally } from "../ui/figure.js";
 import { icon } from "../ui/icons.js";
-import { pageLink, paged, table } from "../ui/table.js";
+import { pageLink, paged, sortedTable, table } from "../ui/table.js";
 import {
   card,
   chip,
   emptyState,
-  noMatches,
   notice,
   pageHeader,
   pending,
   properties,
   searchField,
+  select,
   sessionLink,
   stats,
 } from "../ui/widgets.js";
 import { deleteSession, disconnect } from "./clients.js";
+import { STATES, searchSessions, sessionKey } from "./session_search.js";
 
 const PAGE_LEN = 50;
 const SEARCH_DELAY_MS = 200;
@@ -32,13 +33,15 @@ const NEVER_EXPIRES_S = 0xffffffff;
 
 const COLUMNS = [
   {
+    id: "client",
     title: "Client id",
+    sort: ({ client_id }) => client_id,
     hint: "A stored session outlives its connection. A will is published if the connection is lost",
     isWide: true,
     cell: (session) =>
       h("div.line", sessionLink(session.client_id, session.user), sessionChips(session)),
   },
-  { title: "State", cell: stateChip },
+  { id: "state", title: "State", sort: (session) => Number(!session.is_connected), cell: stateChip },
   { title: "User", cell: ({ user }) => h("div.clipped.muted", spelled(user ?? UNKNOWN)) },
   { title: "Version", cell: (session) => figure(session.protocol_version, String) },
   { title: "Broker", isNumber: true, cell: ({ broker }) => figure(broker) },
@@ -48,13 +51,17 @@ const COLUMNS = [
     cell: ({ subscriptions }) => figure(subscriptions?.length),
   },
   {
+    id: "flight",
     title: "In flight",
+    sort: ({ in_flight }) => in_flight,
     hint: "Messages sent and not acknowledged",
     isNumber: true,
     cell: ({ in_flight }) => figure(in_flight),
   },
   {
+    id: "backlog",
     title: "Backlog",
+    sort: ({ backlog }) => backlog,
     hint: "Messages that were not sent yet, and offsets that were deleted before the session read them",
     isNumber: true,
     cell: (session) => [
@@ -65,51 +72,79 @@ const COLUMNS = [
 ];
 
 export function sessionsPage() {
-  const sessions = query("mqtt/sessions", {
-    filter: param("q"),
-    after: param("after"),
-    limit: PAGE_LEN,
-  });
-  const { data } = sessions;
-  const isPaged = data && (data.next != null || param("after") !== null);
+  const isSearch = ["q", "state", "sort"].some(param);
+  const { isComplete, summary, list } = isSearch ? foundSessions() : pagedSessions();
+  const states = Object.entries(STATES).map(([id, { label }]) => [id, label]);
+  const onchange = ({ target: { value } }) =>
+    navigate({ state: value === "all" ? null : value, page: null, after: null });
+  const value = choice("state", Object.keys(STATES));
   const content = [
     pageHeader("MQTT sessions"),
-    data &&
-      !data.is_complete &&
-      notice("warn", "A broker is unavailable, so sessions may be missing."),
+    isComplete === false && notice("warn", "A broker is unavailable, so sessions may be missing."),
     h(
       "section.card",
       h(
         "div.toolbar",
         searchField("Search by client id", SEARCH_DELAY_MS),
-        data &&
-          h(
-            "span.summary",
-            tally(data.sessions.length, "session", !data.is_complete && UNREPORTED),
-            isPaged && " on this page",
-          ),
+        select({ name: "state", "aria-label": "State", value, onchange }, states),
+        summary && h("span.summary", summary),
       ),
-      !data
-        ? pending(sessions)
-        : data.sessions.length
-          ? table(COLUMNS, data.sessions, ({ client_id, user }) => `${client_id}\0${user}`)
-          : param("q")
-            ? noMatches("sessions")
-            : noSessions(),
-      isPaged &&
-        h(
-          "footer.pager",
-          h("span.muted", "Ordered by client id"),
-          pageLink("First", param("after") === null ? null : linkHere({ after: null })),
-          pageLink(
-            ["Next", icon("right")],
-            data.next == null ? null : linkHere({ after: data.next }),
-            "next",
-          ),
-        ),
+      list,
     ),
   ];
   return { title: "Sessions", section: "/mqtt/sessions", content };
+}
+
+// Without a search or an order, the broker counts the backlogs of only one page.
+function pagedSessions() {
+  const source = query("mqtt/sessions", { after: param("after"), limit: PAGE_LEN });
+  if (!source.data) return { list: pending(source) };
+  const { sessions, next, is_complete } = source.data;
+  const isPaged = next != null || param("after") !== null;
+  const footer = h(
+    "footer.pager",
+    h("span.muted", "Ordered by client id"),
+    pageLink("First", param("after") === null ? null : linkHere({ after: null })),
+    pageLink(["Next", icon("right")], next == null ? null : linkHere({ after: next }), "next"),
+  );
+  const doubt = !is_complete && UNREPORTED;
+  return {
+    isComplete: is_complete,
+    summary: [tally(sessions.length, "session", doubt), isPaged && " on this page"],
+    list: [
+      sessions.length
+        ? table(COLUMNS, sessions, sessionKey, { column: COLUMNS[0], isDescending: false })
+        : noSessions(is_complete && !isPaged),
+      isPaged && footer,
+    ],
+  };
+}
+
+function foundSessions() {
+  const { sessions, readCount, waiting, isComplete, further } = searchSessions();
+  if (waiting && sessions.length === 0) return { list: pending(waiting) };
+  const doubt = further ? "Not all sessions were read" : !isComplete && UNREPORTED;
+  const lookUp = h(
+    "a.button",
+    { id: "look-up", href: link("/mqtt/session", { client_id: param("q") }) },
+    "Look up the last disconnect of this client id",
+  );
+  const title = doubt ? "No match so far" : "No sessions match";
+  return {
+    isComplete,
+    summary: tally(sessions.length, "session", doubt),
+    list: [
+      sessions.length
+        ? sortedTable(COLUMNS, sessions, sessionKey, "client")
+        : emptyState({ icon: "search", title, action: param("q") && lookUp }),
+      further &&
+        h(
+          "footer.pager",
+          h("span.muted", `Only ${plural(readCount, "session")} were searched and sorted`),
+          pageLink("Read more", linkHere({ scan: further })),
+        ),
+    ],
+  };
 }
 
 export function sessionPage() {
@@ -140,10 +175,10 @@ function backlogDoubt({ is_backlog_exact, subscriptions }) {
   return !is_backlog_exact && "Not all messages were counted";
 }
 
-function noSessions() {
+function noSessions(isCertain) {
   return emptyState({
     icon: "sessions",
-    title: "No MQTT sessions",
+    title: isCertain ? "No MQTT sessions" : "No MQTT sessions were found",
     text: "Connected clients and stored sessions appear here.",
     commands: [`highwater sub 'sensors/#' --client-id example${addressOption("mqtt")}`],
   });
