@@ -1,13 +1,13 @@
 // The dialogs that reset the offsets of a group, and delete it.
 
 import { get, post } from "../api.js";
-import { difference, plural, sum } from "../format.js";
+import { difference, plural, sentence, sum } from "../format.js";
 import { spelled } from "../names.js";
 import { link } from "../router.js";
 import { optionalNumber } from "../ui/dialog.js";
 import { figure } from "../ui/figure.js";
 import { table } from "../ui/table.js";
-import { notice } from "../ui/widgets.js";
+import { breakable, notice } from "../ui/widgets.js";
 
 const POSITIONS = [
   ["start", "The oldest record"],
@@ -16,6 +16,8 @@ const POSITIONS = [
   ["offset", "An offset"],
   ["before_end", "The last records"],
 ];
+// No topic can have this name.
+const ALL_TOPICS = "*";
 const ARGUMENTS = {
   time: { label: "Time, in your time zone", type: "datetime-local", step: 1 },
   offset: { label: "Offset", type: "number", min: 0 },
@@ -30,20 +32,21 @@ export const offsetTitle = (group) => (isShare(group) ? "Start offset" : "Commit
 export function resetOffsets(details) {
   const { group, offsets } = details;
   const topics = [...new Set(offsets.map(({ topic }) => topic))];
+  const all = topics.length > 1 ? [[ALL_TOPICS, `All ${topics.length} topics`]] : [];
   return {
     title: `Reset the offsets of ${spelled(group)}`,
     label: "Reset offsets",
     text: "The group's consumers must be stopped. Nothing changes until you confirm the preview.",
-    values: { topic: topics[0], to: "start" },
-    fields: ({ to }) => [
+    values: { topic: topics.length > 1 ? ALL_TOPICS : topics[0], to: "start" },
+    fields: ({ topic: chosen, to }) => [
       {
         name: "topic",
         label: "Topic",
         required: true,
         isHalf: true,
-        options: topics.length > 0 && topics.map((topic) => [topic, topic]),
+        options: topics.length > 0 && [...all, ...topics.map((topic) => [topic, topic])],
       },
-      {
+      chosen !== ALL_TOPICS && {
         name: "partition",
         label: "Partition",
         type: "number",
@@ -54,22 +57,17 @@ export function resetOffsets(details) {
       { name: "to", label: "Reset to", options: POSITIONS, isHalf: true },
       ARGUMENTS[to] && { name: to, required: true, isHalf: true, ...ARGUMENTS[to] },
     ],
-    plan: ({ topic, partition, to, ...values }) =>
-      planReset({
-        group,
-        topic,
-        partition: optionalNumber(partition),
-        to,
-        value: to === "time" ? new Date(values.time).getTime() : values[to],
-      }),
-    preview: (plan) => preview(details, plan),
-    submit: ({ topic }, { partitions }) =>
-      post("admin/groups/reset", {
-        group,
-        topic,
-        offsets: Object.fromEntries(partitions.map((row) => [row.partition, BigInt(row.offset)])),
-      }),
-    done: ({ topic }) => `Reset the offsets in \`${topic}\`.`,
+    plan: async ({ topic: chosen, partition, to, ...values }) => {
+      const value = to === "time" ? new Date(values.time).getTime() : values[to];
+      const only = chosen === ALL_TOPICS ? null : optionalNumber(partition);
+      const plans = [];
+      for (const topic of chosen === ALL_TOPICS ? topics : [chosen])
+        plans.push(await planReset({ group, topic, partition: only, to, value }));
+      return plans;
+    },
+    preview: (plans) => preview(details, plans),
+    submit: (_, plans) => commit(group, plans),
+    done: (_, names) => `Reset the offsets in \`${names.join(", ")}\`.`,
   };
 }
 
@@ -100,12 +98,29 @@ async function planReset(params) {
   const starts = new Map(oldest.partitions.map((row) => [row.partition, row.offset]));
   const withNext = (row) => {
     const start = starts.get(row.partition) ?? 0;
-    return { ...row, next: difference(row.committed, start) > 0 ? row.committed : start };
+    const next = difference(row.committed, start) > 0 ? row.committed : start;
+    return { ...row, topic: params.topic, next };
   };
-  return { partitions: plan.partitions.map(withNext) };
+  return { topic: params.topic, partitions: plan.partitions.map(withNext) };
 }
 
-function preview(group, { partitions }) {
+/** Returns the names of the topics. Each is one request, so an error names those that are done. */
+async function commit(group, plans) {
+  const done = [];
+  for (const { topic, partitions } of plans) {
+    const offsets = Object.fromEntries(partitions.map((row) => [row.partition, BigInt(row.offset)]));
+    await post("admin/groups/reset", { group, topic, offsets }).catch((error) => {
+      if (done.length > 0)
+        error.message = `${sentence(error.message)} Already reset: \`${done.join(", ")}\`.`;
+      throw error;
+    });
+    done.push(topic);
+  }
+  return done;
+}
+
+function preview(group, plans) {
+  const partitions = plans.flatMap((plan) => plan.partitions);
   const moved = (sign) =>
     sum(partitions, ({ offset, next }) => {
       const distance = sign > 0 ? difference(offset, next) : difference(next, offset);
@@ -116,14 +131,16 @@ function preview(group, { partitions }) {
     isNumber: true,
     cell: (row) => figure(value(row)),
   });
+  const topicColumn = { title: "Topic", isWide: true, cell: (row) => breakable(row.topic) };
   const columns = [
+    ...(plans.length > 1 ? [topicColumn] : []),
     { title: "Partition", isNumber: true, cell: (row) => row.partition },
     column(offsetTitle(group), (row) => row.committed),
     column("New offset", (row) => row.offset),
     column("New lag", (row) => difference(row.high_watermark, row.offset)),
   ];
   return [
-    table(columns, partitions, (row) => row.partition),
+    table(columns, partitions, (row) => `${row.topic} ${row.partition}`),
     moved(1) > 0 && notice("warn", `The group skips up to ${plural(moved(1), "record")}.`),
     moved(-1) > 0 && notice("info", `The group reads up to ${plural(moved(-1), "record")} again.`),
     isShare(group) &&
