@@ -47,7 +47,7 @@ def audited(tab, brokers, count, **fields):
 def test_a_topic_is_created_altered_and_deleted_after_a_confirmation(tab, brokers):
     tab.go("/topics")
     tab.enter("#create", name="orders", partitions=2, replicas=9, settings="retention.ms=2h")
-    tab.submit("INVALID_REPLICATION_FACTOR")
+    tab.submit("Unable to replicate the partition")
     tab.save("admin-create-topic")
     tab.enter(replicas=3)
     tab.submit()

@@ -3,6 +3,7 @@
 import { sessionQuery } from "../cluster.js";
 import { h, redraw, redrawNow } from "../dom.js";
 import { spaceWarning } from "../names.js";
+import { plainRefusal } from "../refusal.js";
 import { reloadShown } from "../store.js";
 import { icon } from "./icons.js";
 import { VERBATIM, apiMessage, iconButton, notice, select } from "./widgets.js";
@@ -172,7 +173,8 @@ async function send(form, needsPlan) {
     }
   } catch (error) {
     const isUnknown = error.status === 0 && !needsPlan;
-    form.error = error.message + (isUnknown ? " The change may or may not have been made." : "");
+    form.error =
+      plainRefusal(error.message) + (isUnknown ? " The change may or may not have been made." : "");
     if (current !== form) report("bad", form.error);
   }
   form.isBusy = false;
