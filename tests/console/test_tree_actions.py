@@ -59,6 +59,7 @@ def test_a_part_of_a_name_is_found_at_any_depth(tab, brokers):
     tab.sees("Clear the retained", within=".panel")
     tab.fill("q", "UMP-")
     shows_names(tab, ["site/a/Pump-10/…", "site/b/pump-2", "site/c/pump-9", "site/c/pump-10"])
+    assert tab.evaluate("document.querySelector('.progress').style.fontSize") == ""
     tab.save("tree-search")
     tab.fill("q", "a/pump")
     shows_names(tab, ["site/a/Pump-10/…"])

@@ -17,6 +17,7 @@ const MARKED_ESCAPES_MAX = 200;
 const descriptions = new WeakMap();
 const keys = new WeakMap();
 let root, view, frame;
+let isFocusLost = false;
 
 /**
  * Describes an element. `selector` is a tag with classes, such as "td.number". The attributes are
@@ -62,7 +63,18 @@ export function redraw() {
 export function redrawNow() {
   cancelAnimationFrame(frame);
   frame = undefined;
-  if (root) updateChildren(root, flatten([view()], "", []));
+  if (!root) return;
+  const focused = document.activeElement;
+  updateChildren(root, flatten([view()], "", []));
+  isFocusLost ||= !focused.isConnected;
+  if (isFocusLost) restoreFocus();
+}
+
+// After the focused element is removed, the keyboard continues in the page as soon as there is one.
+function restoreFocus() {
+  if (document.activeElement === document.body)
+    root.querySelector("[autofocus], main[tabindex]")?.focus({ preventScroll: true });
+  isFocusLost = document.activeElement === document.body;
 }
 
 function textNode(text) {
@@ -110,17 +122,18 @@ function update(node, description) {
   updateChildren(node, description.children);
   const [before, after] = [previous?.attributes ?? {}, description.attributes];
   for (const name in { ...before, ...after }) {
-    if (before[name] !== after[name]) setAttribute(node, name, after[name]);
+    if (before[name] !== after[name]) setAttribute(node, name, after[name], before[name]);
   }
 }
 
-function setAttribute(element, name, value) {
+function setAttribute(element, name, value, previous) {
   if (name.startsWith("on")) {
     // A handler that returned false would cancel the default action.
     element[name] = value ? (event) => void value(event) : null;
   } else if (name === "style") {
     // The content security policy allows the CSSOM, but no style attribute.
-    for (const [property, text] of Object.entries(value ?? {})) {
+    for (const property in { ...previous, ...value }) {
+      const text = value?.[property] ?? "";
       if (property.startsWith("--")) element.style.setProperty(property, text);
       else element.style[property] = text;
     }

@@ -27,7 +27,7 @@ import { usersPage } from "./pages/users.js";
 import { link, param, route } from "./router.js";
 import { beginDraw, clearCache, reloadShown } from "./store.js";
 import { closeDialog, overlays } from "./ui/dialog.js";
-import { shell } from "./ui/shell.js";
+import { setMenuOpen, shell } from "./ui/shell.js";
 import { emptyState, failure } from "./ui/widgets.js";
 
 // A page returns `{title, section, content}`. `section` is the path of its entry in the sidebar.
@@ -100,6 +100,7 @@ watchLogin(({ hasExpired = false }) => {
   discardDownload();
   discardTreeSearch();
   if (!hasExpired) discardDraft();
+  setMenuOpen(false);
   closeDialog();
 });
 

@@ -66,7 +66,7 @@ export function mqttTreePage() {
   const content = [
     pageHeader("MQTT topic tree", {
       text: "The names that devices publish to, retained messages and subscriptions, by topic level.",
-      actions: [nameField(path), publishLink("publish", "a.button.primary")],
+      actions: publishLink("publish", "a.button.primary"),
     }),
     root.data &&
       !root.data.is_complete &&
@@ -75,7 +75,7 @@ export function mqttTreePage() {
     split(
       h(
         "section.card",
-        h("div.toolbar", searchField("Find a part of a name", SEARCH_DELAY_MS)),
+        h("div.toolbar", searchField("Find a part of a name", SEARCH_DELAY_MS), nameField(path)),
         listing(root),
       ),
       param("publish") ? publishPanel(path) : path !== null && details(path),

@@ -129,7 +129,8 @@ export function themeSwitch() {
   );
 }
 
-function setMenuOpen(isOpen) {
+/** Opens or closes the navigation of a narrow screen. */
+export function setMenuOpen(isOpen) {
   isMenuOpen = isOpen;
   redraw();
 }
