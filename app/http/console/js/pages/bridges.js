@@ -7,6 +7,7 @@ import { query } from "../store.js";
 import { action, actionColumn } from "../ui/dialog.js";
 import { figure, figureText, status } from "../ui/figure.js";
 import { listPage } from "../ui/list.js";
+import { apiMessage } from "../ui/widgets.js";
 
 const OPTIONS_HINT =
   "One per line: `out=FILTER`, `in=FILTER` or `both=FILTER`, and options such as `remote.prefix`, `local.user`, `user`, `password.file` and `ca.file`. Passwords and keys are files in `mqtt.bridge.files.dir` on the brokers.";
@@ -27,7 +28,7 @@ export function bridgesPage() {
         title: "State",
         cell: (row) => [
           stateChip(row),
-          row.status?.failure && h("div.clipped.muted", row.status.failure),
+          row.status?.failure && h("div.clipped.whole.muted", apiMessage(row.status.failure)),
         ],
       },
       { title: "Remote broker", cell: ({ address }) => h("code.clipped", address) },

@@ -28,7 +28,9 @@ export function linksPage() {
     noun: "link",
     source,
     rows,
-    key: ({ name, bootstrap }) => `${name} ${bootstrap}`,
+    key: ({ name, bootstrap, options }) =>
+      [name, bootstrap, options.topics, options.prefix].join(" "),
+    searched: ({ partitions }) => partitions.map(({ topic }) => topic),
     columns: [
       { title: "Link", cell: ({ name }) => h("b.clipped", name) },
       { title: "State", cell: stateChip },
@@ -69,7 +71,10 @@ export function linksPage() {
       {
         title: "Topics",
         isWide: true,
-        cell: ({ options }) => h("code", options.topics),
+        cell: ({ options: { topics, prefix } }) => [
+          h("code", topics),
+          prefix && h("div.muted", "with the prefix ", h("code", prefix)),
+        ],
       },
     ],
     empty: {

@@ -202,7 +202,10 @@ function preview(plan) {
     column("Size", "bytes", bytes),
   ];
   return [
-    table(columns, plan.brokers, ({ id }) => id),
+    h(
+      "div.whole",
+      table(columns, plan.brokers, ({ id }) => id),
+    ),
     notice(
       "info",
       plan.move_count + plan.election_count === 0

@@ -35,7 +35,7 @@ export function modeNotice() {
   return !mayAdminister() && notice("info", apiMessage(text));
 }
 
-/** Lists `rows`, which come from the query `source`. `key(row)` is also the text that is searched. */
+/** Lists `rows`, which come from the query `source`. The search covers `key(row)` and `searched(row)`. */
 export function listPage({
   title,
   text,
@@ -45,13 +45,14 @@ export function listPage({
   source,
   rows,
   key,
+  searched = () => [],
   columns,
   noun,
   empty,
   searchDelayMs,
   isReadOnly,
 }) {
-  const found = rows?.filter((row) => matchesSearch(key(row)));
+  const found = rows?.filter((row) => [key(row), ...searched(row)].some(matchesSearch));
   const list = () => {
     const { items, footer } = paged(found);
     if (items.length) return [table(columns, items, key), footer];
