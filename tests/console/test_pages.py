@@ -215,5 +215,4 @@ def test_the_charts_open_with_the_traffic_from_before_the_page_was_loaded(tab, b
     brokers.run("produce", "shipments", text="x\n" * 20)
     tab.wait("fetch('api/history').then(it => it.json()).then(it => it.samples.some(one => one.kafka.records_in > 0))")
     tab.load("#/?unit=records")
-    tab.sees("1 h", within="[aria-label=span] [aria-current=true]")
     tab.wait(f"{element('.line.kafka')}?.getBBox().y < 100")

@@ -50,9 +50,19 @@ def test_without_a_majority_the_dead_are_named_and_nothing_is_in_sync(tab, broke
     for broker in (2, 3):
         brokers.kill_or_restart(broker)
     tab.sees("Not serving: broker 2, broker 3", "no_controller", within=".health")
+    assert "in sync" not in tab.text("main")
     tab.save("overview-without-majority")
     tab.go("/brokers")
     tab.sees("Partitions led–", within="[data-broker='2']")
     tab.go("/topic", name="orders")
     tab.sees("Unknown", within=".page-header")
     assert tab.count_of("main .ok") == 0
+
+
+def test_the_partitions_that_health_does_not_name_are_a_link_away(tab, brokers):
+    brokers.run("topic", "create", "many", "-p", 30, "-r", 3)
+    brokers.run("topic", "create", "single", "-p", 60, "-r", 1)
+    brokers.kill_or_restart(3)
+    tab.wait("document.querySelectorAll('.health li a').length === 2")
+    tab.activate(".health li a")
+    tab.rows(lambda rows: [row[:2] for row in rows[:1]] == [["single", "20 offline"]])

@@ -31,7 +31,9 @@ export function hiddenDoubt() {
 
 /** Why leaders and in-sync replicas may have changed unnoticed, if they may. */
 export function metadataDoubt() {
-  return clusterQuery().data?.offline === null && OUTDATED;
+  const { offline, health } = clusterQuery().data ?? {};
+  const isCutOff = health?.reasons.some(({ code }) => code === "no_controller");
+  return (offline === null || isCutOff) && OUTDATED;
 }
 
 /** Discards the history, which another user may not be allowed to see. */

@@ -1,6 +1,6 @@
 // The overview: health, key figures, throughput, and the busiest topics and slowest groups.
 
-import { addressOption, clusterQuery, hiddenDoubt, throughput } from "../cluster.js";
+import { addressOption, clusterQuery, hiddenDoubt, metadataDoubt, throughput } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, duration, plural, rate, sum } from "../format.js";
 import { topicsWithRates, withHistory } from "../rates.js";
@@ -27,6 +27,8 @@ import { topicChips } from "./topics.js";
 const SPANS_MS = { "1h": 3_600_000, "15m": 900_000, "5m": 300_000, "1m": 60_000 };
 const HISTORY_INTERVAL_MS = 30_000;
 const TOP_COUNT = 5;
+// The reasons whose partitions the list of topics shows.
+const PARTITION_CODES = ["offline_partitions", "under_min_isr", "under_replicated"];
 const HEALTH = {
   ok: { tone: "ok", icon: "ok", title: "The cluster is healthy" },
   warning: { tone: "warn", icon: "warning", title: "The cluster is healthy, with warnings" },
@@ -37,7 +39,7 @@ const HEALTH = {
 export function overviewPage() {
   const cluster = clusterQuery();
   const [topics, groups] = [query("topics"), query("groups")];
-  const span = choice("span", Object.keys(SPANS_MS));
+  const span = choice("span", [fittingSpan(cluster.data), ...Object.keys(SPANS_MS)]);
   const unit = choice("unit", ["bytes", "records"]);
   const { data } = cluster;
   const content = [
@@ -68,6 +70,18 @@ export function overviewPage() {
       : h("div.card", pending(cluster)),
   ];
   return { title: "Overview", section: "/", content };
+}
+
+function historySamples() {
+  const history = query("history", {}, { intervalMs: HISTORY_INTERVAL_MS, isBackground: true });
+  return history.data?.samples ?? [];
+}
+
+/** The shortest span that holds all samples. */
+function fittingSpan(cluster) {
+  const starts = [historySamples()[0], throughput.samples[0]].filter(Boolean);
+  const ageMs = Math.max(0, ...starts.map(({ time_ms }) => (cluster?.time_ms ?? 0) - time_ms));
+  return Object.keys(SPANS_MS).findLast((span) => SPANS_MS[span] >= ageMs) ?? "1h";
 }
 
 function health({ health: report, brokers, cluster_id, time_ms, last_backup_ms }) {
@@ -109,9 +123,15 @@ function health({ health: report, brokers, cluster_id, time_ms, last_backup_ms }
   );
 }
 
-function affected({ count: total, details }) {
-  const more = total > details.length ? ` and ${count(total - details.length)} more` : "";
-  return details.length > 0 ? ` Affected: ${details.join(", ")}${more}. ` : " ";
+function affected({ code, count: total, details }) {
+  if (details.length === 0) return " ";
+  const more = `${count(total - details.length)} more`;
+  const href = PARTITION_CODES.includes(code) && link("/topics", { sort: "-health", internal: 1 });
+  return [
+    ` Affected: ${details.join(", ")}`,
+    total > details.length && [" and ", href ? h("a", { href }, more) : more],
+    ". ",
+  ];
 }
 
 function keyFigures(cluster, topics, groups) {
@@ -124,6 +144,7 @@ function keyFigures(cluster, topics, groups) {
     [cluster.under_min_isr, "under min ISR", "bad"],
     [cluster.under_replicated, "under-replicated", "warn"],
   ].find(([amount]) => amount > 0);
+  const isSettled = running.length === brokers.length && !metadataDoubt();
   const reporting = brokers.filter((broker) => broker.status);
   const isComplete = reporting.length === brokers.length;
   return stats([
@@ -152,7 +173,7 @@ function keyFigures(cluster, topics, groups) {
       value: figure(cluster.partitions, count, hiddenDoubt()),
       note: problem
         ? `${count(problem[0])} ${problem[1]}`
-        : cluster.partitions > 0 && cluster.under_replicated === 0 && "All replicas in sync",
+        : cluster.partitions > 0 && isSettled && "All replicas in sync",
       tone: problem?.[2],
     },
     {
@@ -184,8 +205,7 @@ function traffic(cluster, protocol, unit, spanMs) {
     const text = "No broker reported its counters. Reading them needs DESCRIBE on the cluster.";
     return card(title, null, emptyState({ icon: "lock", title: "Throughput is unknown", text }));
   }
-  const history = query("history", {}, { intervalMs: HISTORY_INTERVAL_MS, isBackground: true });
-  const samples = withHistory(history.data?.samples ?? [], throughput.samples, spanMs);
+  const samples = withHistory(historySamples(), throughput.samples, spanMs);
   const latest = samples.at(-1)?.[protocol];
   const doubt = samples.at(-1)?.isPartial && UNREPORTED;
   const line = (label, counter, className) => ({

@@ -1,6 +1,6 @@
 // One topic: its key figures, and tabs for partitions, messages, consumer groups and settings.
 
-import { addressOption, metadataDoubt, sessionQuery } from "../cluster.js";
+import { addressOption, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, difference, duration, plural, rate, sum } from "../format.js";
 import { UNCOMMITTED } from "../lag.js";
@@ -78,7 +78,7 @@ function loadedTopic({ data: topic, earlier }) {
   );
   const chips = [
     healthChip({
-      offline: metadataDoubt() ? null : partitions.filter(isOffline).length,
+      offline: partitions.filter(isOffline).length,
       under_min_isr: partitions.filter(isUnderMinIsr).length,
       under_replicated: partitions.filter(isUnderReplicated).length,
     }),
