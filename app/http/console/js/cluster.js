@@ -25,12 +25,12 @@ export function describesCluster() {
 }
 
 /** Why a count of topics, partitions, groups or subscriptions may be too low, if it may. */
-export function hiddenDoubt() {
+export function hiddenCaveat() {
   return !describesCluster() && HIDDEN;
 }
 
 /** Why leaders and in-sync replicas may have changed unnoticed, if they may. */
-export function metadataDoubt() {
+export function metadataCaveat() {
   const { offline, health } = clusterQuery().data ?? {};
   const isCutOff = health?.reasons.some(({ code }) => code === "no_controller");
   return (offline === null || isCutOff) && OUTDATED;

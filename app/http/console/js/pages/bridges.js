@@ -47,7 +47,7 @@ export function bridgesPage() {
         title: "Backlog",
         hint: "Messages that were not forwarded yet",
         isNumber: true,
-        cell: (row) => figure(row.status?.backlog, count, backlogDoubt(row.status)),
+        cell: (row) => figure(row.status?.backlog, count, backlogCaveat(row.status)),
       },
       ...actionColumn((row) => [
         ["edit", `Edit ${row.name}`, () => setBridge(row)],
@@ -63,7 +63,7 @@ function withParts(bridge) {
   return { ...bridge, address, options };
 }
 
-function backlogDoubt(report) {
+function backlogCaveat(report) {
   return !report?.is_backlog_exact && "Not all messages were counted";
 }
 
@@ -110,7 +110,7 @@ function setBridge(bridge) {
 }
 
 function deleteBridge({ name, status: report }) {
-  const backlog = figureText(report?.backlog, count, backlogDoubt(report));
+  const backlog = figureText(report?.backlog, count, backlogCaveat(report));
   return {
     title: `Delete the bridge ${name}`,
     label: "Delete",

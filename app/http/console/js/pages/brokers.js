@@ -1,6 +1,6 @@
 // The brokers: state, load, disk and listeners of each.
 
-import { clusterQuery, hiddenDoubt, metadataDoubt, throughput } from "../cluster.js";
+import { clusterQuery, hiddenCaveat, metadataCaveat, throughput } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, difference, duration, rate } from "../format.js";
 import { figure, status } from "../ui/figure.js";
@@ -34,8 +34,8 @@ export function brokersPage() {
 
 /** The partitions that a broker leads. One that does not respond leads them only on paper. */
 export function leaderCount({ leaders, state }) {
-  const isKnown = !metadataDoubt() && state !== "unreachable";
-  return figure(isKnown ? leaders : null, count, hiddenDoubt());
+  const isKnown = !metadataCaveat() && state !== "unreachable";
+  return figure(isKnown ? leaders : null, count, hiddenCaveat());
 }
 
 function levelLine({ level, target_level: target }) {
@@ -63,7 +63,7 @@ function brokerCard(broker, cluster) {
       "div.part",
       properties([
         ["Partitions led", leaderCount(broker)],
-        ["Replicas stored", figure(broker.replicas, count, hiddenDoubt())],
+        ["Replicas stored", figure(broker.replicas, count, hiddenCaveat())],
         [
           "Uptime",
           figure(report && Math.floor((report.time_ms - report.started_ms) / 1000), duration),

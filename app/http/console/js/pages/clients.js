@@ -25,7 +25,7 @@ export function clientsPage() {
     warning: data?.is_truncated
       ? "There may be more connections. Search by user, client id or address."
       : data?.is_complete === false && "A broker is unavailable, so connections may be missing.",
-    doubt: data?.is_truncated ? "The list is cut off" : data?.is_complete === false && UNREPORTED,
+    caveat: data?.is_truncated ? "The list is cut off" : data?.is_complete === false && UNREPORTED,
     key: (row) => [row.broker, row.address, row.user, row.client_id].join(" "),
     columns: [
       {

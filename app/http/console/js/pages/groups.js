@@ -1,6 +1,6 @@
 // The list of groups, and one group with its offsets and members.
 
-import { addressOption, hiddenDoubt, sessionQuery } from "../cluster.js";
+import { addressOption, hiddenCaveat, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { count, difference, duration, plural, ranges, sum } from "../format.js";
 import { UNCOMMITTED, splitLag } from "../lag.js";
@@ -127,7 +127,7 @@ export function groupsPage() {
       h(
         "div.toolbar",
         searchField("Search by group or topic"),
-        found && h("span.summary", tally(found.length, "group", groupsDoubt(groups.data))),
+        found && h("span.summary", tally(found.length, "group", groupsCaveat(groups.data))),
       ),
       !all
         ? pending(groups)
@@ -142,8 +142,8 @@ export function groupsPage() {
 }
 
 /** Why a response with `is_complete` may lack groups, if it may. */
-export function groupsDoubt({ is_complete }) {
-  return is_complete ? hiddenDoubt() : UNREPORTED;
+export function groupsCaveat({ is_complete }) {
+  return is_complete ? hiddenCaveat() : UNREPORTED;
 }
 
 /** The empty state of a list of groups. */
@@ -154,7 +154,7 @@ export function noGroups(isComplete) {
       title: "Groups are unknown",
       text: "A coordinator is unavailable.",
     });
-  const mayBeHidden = sessionQuery().data.login_required || hiddenDoubt();
+  const mayBeHidden = sessionQuery().data.login_required || hiddenCaveat();
   return emptyState({
     icon: "groups",
     title: mayBeHidden ? "No consumer groups that you may see" : "No consumer groups yet",
@@ -189,7 +189,7 @@ function loadedGroup(response) {
   const committed = group.offsets.filter((row) => row.committed != null);
   const lag = committed.length ? sum(committed, (row) => row.lag) : null;
   const deleted = sum(committed, (row) => row.deleted ?? 0);
-  const doubt = lagDoubt(committed, group.offsets);
+  const caveat = lagCaveat(committed, group.offsets);
   const tab = choice("tab", ["offsets", "members"]);
   const tabOf = (id, label) => ({
     label,
@@ -218,12 +218,12 @@ function loadedGroup(response) {
     stats([
       {
         label: "Lag",
-        value: figure(lag, count, doubt),
-        note: doubt || (isShare(group) ? "Records not processed" : "Records not committed"),
+        value: figure(lag, count, caveat),
+        note: caveat || (isShare(group) ? "Records not processed" : "Records not committed"),
       },
       {
         label: "Time lag",
-        value: figure(group.lag_seconds, duration, doubt),
+        value: figure(group.lag_seconds, duration, caveat),
         note: "Age of the oldest of them",
       },
       ...(isShare(group) ? [retrying(group)] : []),
@@ -250,7 +250,7 @@ function loadedGroup(response) {
   ];
 }
 
-function lagDoubt(committed, all) {
+function lagCaveat(committed, all) {
   const topics = query("topics", {}, { intervalMs: 10_000, isBackground: true }).data?.topics;
   if (!topics) return "Some partitions may not be counted";
   const names = new Set(all.map(({ topic }) => topic));

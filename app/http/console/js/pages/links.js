@@ -38,30 +38,30 @@ export function linksPage() {
         title: "Lag",
         isNumber: true,
         hint: "The offsets that are not copied yet",
-        cell: (row) => figure(row.lag_records, count, lagDoubt(row)),
+        cell: (row) => figure(row.lag_records, count, lagCaveat(row)),
       },
       {
         title: "Behind",
         isNumber: true,
         hint: "How long the oldest record that is not copied may have waited",
-        cell: (row) => figure(Math.floor(row.lag_ms / 1000), duration, lagDoubt(row)),
+        cell: (row) => figure(Math.floor(row.lag_ms / 1000), duration, lagCaveat(row)),
       },
       {
         title: "Missed",
         isNumber: true,
         hint: "The offsets that were deleted before they were copied",
-        cell: (row) => figure(row.missed_count, count, totalsDoubt(row)),
+        cell: (row) => figure(row.missed_count, count, totalsCaveat(row)),
       },
       {
         title: "Skipped",
         isNumber: true,
         hint: "The rejected records that an operator has skipped",
-        cell: (row) => figure(row.skipped_count, count, totalsDoubt(row)),
+        cell: (row) => figure(row.skipped_count, count, totalsCaveat(row)),
       },
       {
         title: "Partitions",
         isNumber: true,
-        cell: (row) => figure(row.partition_count, count, partitionsDoubt(row)),
+        cell: (row) => figure(row.partition_count, count, partitionsCaveat(row)),
       },
       {
         title: "Other cluster",
@@ -87,29 +87,29 @@ export function linksPage() {
   return { ...page, content: [...page.content, notices, rows && sitesCard(sites)] };
 }
 
-function partitionsDoubt({ is_restricted, direction, state }) {
+function partitionsCaveat({ is_restricted, direction, state }) {
   if (is_restricted) return HIDDEN;
   const isCutOff = direction === "pull" && ["failing", "paused"].includes(state);
   return isCutOff && "The other cluster is not read";
 }
 
-function totalsDoubt(row) {
-  return partitionsDoubt(row) || (row.unreported_count > 0 && UNREPORTED);
+function totalsCaveat(row) {
+  return partitionsCaveat(row) || (row.unreported_count > 0 && UNREPORTED);
 }
 
-function lagDoubt(row) {
-  return totalsDoubt(row) || (!row.is_lag_exact && "The lag of a partition is unknown");
+function lagCaveat(row) {
+  return totalsCaveat(row) || (!row.is_lag_exact && "The lag of a partition is unknown");
 }
 
 function stateChip(row) {
   if (row.state === "running" && row.partition_count === 0 && !row.is_restricted)
     return status("No topics", "warn");
   const [text, tone] = STATES[row.state] ?? [];
-  return status(text, tone, totalsDoubt(row));
+  return status(text, tone, totalsCaveat(row));
 }
 
 function missingTopics(row) {
-  if (row.state !== "running" || totalsDoubt(row)) return null;
+  if (row.state !== "running" || totalsCaveat(row)) return null;
   const copied = new Set(row.partitions.map(({ topic }) => topic));
   const patterns = row.options.topics?.split(",") ?? [];
   const missing = copied.size

@@ -1,6 +1,6 @@
 // The tree of MQTT topic names and subscriptions. Each open level is one query.
 
-import { addressOption, clusterQuery, hiddenDoubt, sessionQuery } from "../cluster.js";
+import { addressOption, clusterQuery, hiddenCaveat, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { count, duration, plural, sentence, shortTimestamp } from "../format.js";
 import { spelled } from "../names.js";
@@ -199,8 +199,8 @@ function rows(path, depth, open) {
 }
 
 function row(child, response, indent, isOpen, open) {
-  const doubt = !response.is_complete && UNREPORTED;
-  const namesDoubt = doubt || (response.coverage !== "all" && "Not all names are known");
+  const caveat = !response.is_complete && UNREPORTED;
+  const namesCaveat = caveat || (response.coverage !== "all" && "Not all names are known");
   const { path } = child;
   const isBelow = (other) => other.startsWith(`${path}/`);
   const toggle = () =>
@@ -247,17 +247,17 @@ function row(child, response, indent, isOpen, open) {
     ),
     h("td.wide.excerpt", message && h("code", preview(message))),
     h("td.number", { "data-label": "Last seen" }, age(child.last_published_ms)),
-    countCell("Names", child.published, namesDoubt),
-    countCell("Retained", child.retained, doubt),
-    countCell("Subscriptions", child.subscriptions, doubt || hiddenDoubt()),
+    countCell("Names", child.published, namesCaveat),
+    countCell("Retained", child.retained, caveat),
+    countCell("Subscriptions", child.subscriptions, caveat || hiddenCaveat()),
   );
 }
 
-function countCell(label, value, doubt) {
+function countCell(label, value, caveat) {
   return h(
     "td.number",
-    { class: value === 0 && !doubt && "zero", "data-label": label },
-    figure(value, count, doubt),
+    { class: value === 0 && !caveat && "zero", "data-label": label },
+    figure(value, count, caveat),
   );
 }
 
@@ -270,7 +270,7 @@ function age(timestampMs) {
 }
 
 function emptyTree({ is_complete, coverage }) {
-  const isCertain = is_complete && coverage === "all" && !hiddenDoubt();
+  const isCertain = is_complete && coverage === "all" && !hiddenCaveat();
   return emptyState({
     icon: "tree",
     title: `No MQTT messages or subscriptions${isCertain ? "" : " are known"}`,
@@ -285,7 +285,7 @@ function emptyTree({ is_complete, coverage }) {
 function details(path) {
   const node = level(path);
   const { message, kafka_topic, subscribers, is_complete } = node.data ?? {};
-  const doubt = is_complete ? hiddenDoubt() : UNREPORTED;
+  const caveat = is_complete ? hiddenCaveat() : UNREPORTED;
   const browse =
     message?.kafka &&
     kafka_topic &&
@@ -305,14 +305,14 @@ function details(path) {
                 protocolSections(message),
                 browse && h("section.part", browse(`Show the record in ${kafka_topic}`)),
               ]
-            : h("section.part", h("p.muted", `No retained message${doubt ? " is known" : ""}.`)),
+            : h("section.part", h("p.muted", `No retained message${caveat ? " is known" : ""}.`)),
           isName(path) && history(path),
           h(
             "section.part.subscribers",
             h(
               "header",
               h("h3", "Subscribers of exactly this filter"),
-              h("span.muted", figure(subscribers?.length, count, doubt)),
+              h("span.muted", figure(subscribers?.length, count, caveat)),
             ),
             subscribers
               ?.slice(0, SUBSCRIBERS_SHOWN)

@@ -1,6 +1,6 @@
 // The overview: health, key figures, throughput, and the busiest topics and slowest groups.
 
-import { addressOption, clusterQuery, hiddenDoubt, metadataDoubt, throughput } from "../cluster.js";
+import { addressOption, clusterQuery, hiddenCaveat, metadataCaveat, throughput } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, duration, plural, rate, sum } from "../format.js";
 import { topicsWithRates, withHistory } from "../rates.js";
@@ -144,7 +144,7 @@ function keyFigures(cluster, topics, groups) {
     [cluster.under_min_isr, "under min ISR", "bad"],
     [cluster.under_replicated, "under-replicated", "warn"],
   ].find(([amount]) => amount > 0);
-  const isSettled = running.length === brokers.length && !metadataDoubt();
+  const isSettled = running.length === brokers.length && !metadataCaveat();
   const reporting = brokers.filter((broker) => broker.status);
   const isComplete = reporting.length === brokers.length;
   return stats([
@@ -164,13 +164,13 @@ function keyFigures(cluster, topics, groups) {
     {
       label: "Topics",
       href: link("/topics"),
-      value: figure(cluster.topics, count, hiddenDoubt()),
+      value: figure(cluster.topics, count, hiddenCaveat()),
       note: internalCount > 0 && `${internalCount} of them internal`,
     },
     {
       label: "Partitions",
       href: link("/topics", problem ? { sort: "-health", internal: 1 } : {}),
-      value: figure(cluster.partitions, count, hiddenDoubt()),
+      value: figure(cluster.partitions, count, hiddenCaveat()),
       note: problem
         ? `${count(problem[0])} ${problem[1]}`
         : cluster.partitions > 0 && isSettled && "All replicas in sync",
@@ -179,7 +179,7 @@ function keyFigures(cluster, topics, groups) {
     {
       label: "Consumer groups",
       href: link("/groups"),
-      value: figure(cluster.groups, count, hiddenDoubt()),
+      value: figure(cluster.groups, count, hiddenCaveat()),
       note: cluster.groups > 0 && groups?.is_complete && `${count(activeCount)} with members`,
     },
     {
@@ -207,7 +207,7 @@ function traffic(cluster, protocol, unit, spanMs) {
   }
   const samples = withHistory(historySamples(), throughput.samples, spanMs);
   const latest = samples.at(-1)?.[protocol];
-  const doubt = samples.at(-1)?.isPartial && UNREPORTED;
+  const caveat = samples.at(-1)?.isPartial && UNREPORTED;
   const line = (label, counter, className) => ({
     label,
     class: className,
@@ -238,11 +238,11 @@ function traffic(cluster, protocol, unit, spanMs) {
       { "data-protocol": protocol },
       reading(
         protocol === "kafka" ? "Records in" : "Messages in",
-        figure(latest?.records_in, (value) => `${rate(value)}/s`, doubt),
+        figure(latest?.records_in, (value) => `${rate(value)}/s`, caveat),
         !isBytes && protocol,
       ),
-      reading("Bytes in", figure(latest?.bytes_in, byteRate, doubt), isBytes && protocol),
-      reading("Bytes out", figure(latest?.bytes_out, byteRate, doubt), isBytes && "out"),
+      reading("Bytes in", figure(latest?.bytes_in, byteRate, caveat), isBytes && protocol),
+      reading("Bytes out", figure(latest?.bytes_out, byteRate, caveat), isBytes && "out"),
     ),
     chart({
       label: `${name} ${unit} per second`,

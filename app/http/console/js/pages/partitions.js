@@ -1,6 +1,6 @@
 // The partitions of a topic. Each replica and each consumer group is a bar on one scale of offsets.
 
-import { metadataDoubt } from "../cluster.js";
+import { metadataCaveat } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, difference } from "../format.js";
 import { splitLag } from "../lag.js";
@@ -63,7 +63,7 @@ export function partitionsTab(topic) {
       ),
     ),
     listed.length === 0
-      ? metadataDoubt()
+      ? metadataCaveat()
         ? emptyState({ icon: "warning", title: "The state of the partitions is unknown" })
         : emptyState({ icon: "check", title: "All partitions are in sync" })
       : tableFrame(
@@ -200,7 +200,7 @@ function summary(topic, partition) {
       partition.replicas.map(({ broker, is_in_sync }) =>
         chip(
           broker,
-          is_in_sync ? certainTone("ok", metadataDoubt()) : "bad struck",
+          is_in_sync ? certainTone("ok", metadataCaveat()) : "bad struck",
           `Broker ${broker} is ${is_in_sync ? "in" : "not in"} the ISR`,
         ),
       ),

@@ -1,7 +1,7 @@
 // Plans a rebalance or the decommissioning of brokers, and shows its progress.
 
 import { get, post } from "../api.js";
-import { clusterQuery, hiddenDoubt } from "../cluster.js";
+import { clusterQuery, hiddenCaveat } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, plural, shortTimestamp } from "../format.js";
 import { query } from "../store.js";
@@ -91,7 +91,7 @@ function distribution(brokers) {
       isWide: true,
       cell: ({ replicas }) => meter(replicas / most),
     },
-    { title: "Replicas", isNumber: true, cell: (row) => figure(row.replicas, count, hiddenDoubt()) },
+    { title: "Replicas", isNumber: true, cell: (row) => figure(row.replicas, count, hiddenCaveat()) },
     { title: "Leaders", isNumber: true, cell: leaderCount },
     { title: "Log size", isNumber: true, cell: (row) => figure(row.status?.log_bytes, bytes) },
   ];

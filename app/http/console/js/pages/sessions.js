@@ -65,7 +65,7 @@ const COLUMNS = [
     hint: "Messages that were not sent yet, and offsets that were deleted before the session read them",
     isNumber: true,
     cell: (session) => [
-      figure(session.backlog, count, backlogDoubt(session)),
+      figure(session.backlog, count, backlogCaveat(session)),
       session.deleted_offsets > 0 && [" ", chip(`${count(session.deleted_offsets)} deleted`, "bad")],
     ],
   },
@@ -107,10 +107,10 @@ function pagedSessions() {
     pageLink("First", param("after") === null ? null : linkHere({ after: null })),
     pageLink(["Next", icon("right")], next == null ? null : linkHere({ after: next }), "next"),
   );
-  const doubt = !is_complete && UNREPORTED;
+  const caveat = !is_complete && UNREPORTED;
   return {
     isComplete: is_complete,
-    summary: [tally(sessions.length, "session", doubt), isPaged && " on this page"],
+    summary: [tally(sessions.length, "session", caveat), isPaged && " on this page"],
     list: [
       sessions.length
         ? table(COLUMNS, sessions, sessionKey, { column: COLUMNS[0], isDescending: false })
@@ -123,16 +123,16 @@ function pagedSessions() {
 function foundSessions() {
   const { sessions, readCount, waiting, isComplete, further } = searchSessions();
   if (waiting && sessions.length === 0) return { list: pending(waiting) };
-  const doubt = further ? "Not all sessions were read" : !isComplete && UNREPORTED;
+  const caveat = further ? "Not all sessions were read" : !isComplete && UNREPORTED;
   const lookUp = h(
     "a.button",
     { id: "look-up", href: link("/mqtt/session", { client_id: param("q") }) },
     "Look up the last disconnect of this client id",
   );
-  const title = doubt ? "No match so far" : "No sessions match";
+  const title = caveat ? "No match so far" : "No sessions match";
   return {
     isComplete,
-    summary: tally(sessions.length, "session", doubt),
+    summary: tally(sessions.length, "session", caveat),
     list: [
       sessions.length
         ? sortedTable(COLUMNS, sessions, sessionKey, "client")
@@ -169,7 +169,7 @@ function sessionChips({ is_stored, has_will }) {
   ];
 }
 
-function backlogDoubt({ is_backlog_exact, subscriptions }) {
+function backlogCaveat({ is_backlog_exact, subscriptions }) {
   if (subscriptions?.some(({ filter }) => filter.startsWith("$share/")))
     return "Messages that wait for a shared subscription are not counted";
   return !is_backlog_exact && "Not all messages were counted";
@@ -206,8 +206,8 @@ function loadedSession(session) {
     { title: "Maximum QoS", isNumber: true, cell: ({ qos }) => qos },
   ];
   const { items, footer } = paged(subscriptions);
-  const doubt = backlogDoubt(session);
-  const backlog = figureText(session.backlog, count, doubt) + (doubt ? `. ${doubt}` : "");
+  const caveat = backlogCaveat(session);
+  const backlog = figureText(session.backlog, count, caveat) + (caveat ? `. ${caveat}` : "");
   return [
     pageHeader(session.client_id, {
       chips: [stateChip(session), sessionChips(session)],
@@ -223,8 +223,8 @@ function loadedSession(session) {
       { label: "In flight", value: figure(session.in_flight), note: "Sent and not acknowledged" },
       {
         label: "Backlog",
-        value: figure(session.backlog, count, doubt),
-        note: doubt || "Not sent yet",
+        value: figure(session.backlog, count, caveat),
+        note: caveat || "Not sent yet",
       },
       {
         label: "Deleted offsets",

@@ -28,7 +28,7 @@ import {
   tabs,
   toggle,
 } from "../ui/widgets.js";
-import { groupsDoubt } from "./groups.js";
+import { groupsCaveat } from "./groups.js";
 import { messagesTab } from "./messages.js";
 import {
   groupPositions,
@@ -67,7 +67,7 @@ function loadedTopic({ data: topic, earlier }) {
       id: "groups",
       label: "Consumer groups",
       count: groups.length,
-      doubt: groupsDoubt(topic),
+      caveat: groupsCaveat(topic),
       content: () => groupsTab(topic, groups),
     },
     { id: "settings", label: "Settings", content: () => settingsTab(topic) },
@@ -190,7 +190,7 @@ function groupsOf(topic) {
     group,
     partitions: own.length,
     lag: sum(own, ({ lag }) => lag),
-    doubt: own.length < topic.partitions.length && UNCOMMITTED,
+    caveat: own.length < topic.partitions.length && UNCOMMITTED,
   }));
 }
 
@@ -213,7 +213,7 @@ function groupsTab(topic, groups) {
       title: "Lag",
       isNumber: true,
       sort: ({ lag }) => lag,
-      cell: ({ lag, doubt }) => figure(lag, count, doubt),
+      cell: ({ lag, caveat }) => figure(lag, count, caveat),
     },
   ];
   return h(
@@ -222,7 +222,7 @@ function groupsTab(topic, groups) {
       ? sortedTable(columns, groups, ({ group }) => group, "name")
       : emptyState({
           icon: "groups",
-          title: groupsDoubt(topic) ? "No consumer groups are known" : "No consumer groups",
+          title: groupsCaveat(topic) ? "No consumer groups are known" : "No consumer groups",
           text: "A group appears here when it commits an offset for this topic. Groups that you may not describe are hidden.",
           commands: [
             `highwater consume ${topic.name} --group example --offset start${addressOption("kafka")}`,

@@ -1,6 +1,6 @@
 // The list of topics.
 
-import { addressOption, metadataDoubt } from "../cluster.js";
+import { addressOption, metadataCaveat } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, plural, rate } from "../format.js";
 import { topicsWithRates } from "../rates.js";
@@ -132,7 +132,7 @@ export function topicChips(topic) {
 
 /** The worst state of a topic's partitions. */
 export function healthChip({ offline, under_replicated, under_min_isr }) {
-  if (offline == null || under_replicated == null || metadataDoubt()) return status();
+  if (offline == null || under_replicated == null || metadataCaveat()) return status();
   if (offline > 0) return status(`${count(offline)} offline`, "bad");
   if (under_min_isr > 0) return status(`${count(under_min_isr)} refusing acks=all`, "bad");
   if (under_replicated > 0) return status(`${count(under_replicated)} under-replicated`, "warn");

@@ -49,28 +49,28 @@ export function treeSearch(text) {
   }
   const search = current;
   const { matches, unread, isRunning, isPartial, error } = search;
-  const doubt = (unread.length > 0 || isPartial) && "Not all names were searched";
+  const caveat = (unread.length > 0 || isPartial) && "Not all names were searched";
   const further = { id: "further", type: "button", onclick: () => walk(search) };
   return [
     h(
       "div.progress",
       h(
         "span.muted",
-        tally(matches.length, "name", doubt),
+        tally(matches.length, "name", caveat),
         ` · as of ${clock(search.startedAt)}`,
         unread.length > 0 && ` · ${plural(unread.length, "level")} not searched yet`,
       ),
       unread.length > 0 && !isRunning && h("button.button.small", further, "Search further"),
     ),
     error && notice("bad", apiMessage(error)),
-    matches.length > 0 ? results(matches) : isRunning ? skeleton() : nothingFound(doubt),
+    matches.length > 0 ? results(matches) : isRunning ? skeleton() : nothingFound(caveat),
   ];
 }
 
-/** @param {string | false} doubt */
-function nothingFound(doubt) {
-  if (!doubt) return noMatches("names");
-  const empty = { icon: "search", title: "No match so far", text: `${doubt}.` };
+/** @param {string | false} caveat */
+function nothingFound(caveat) {
+  if (!caveat) return noMatches("names");
+  const empty = { icon: "search", title: "No match so far", text: `${caveat}.` };
   return emptyState({ ...empty, action: null, tone: null });
 }
 

@@ -10,7 +10,7 @@ import { freshness } from "../store.js";
 /**
  * @typedef {number | string | null | undefined} Value An integer above 2^53 is a string.
  * @typedef {(value: any) => string} Format
- * @typedef {string | false | null | undefined} Doubt Why a value is not the whole truth, if it is not.
+ * @typedef {string | false | null | undefined} Caveat Why a value is not the whole truth, if it is not.
  */
 
 export const HIDDEN = "The ACLs may hide a part";
@@ -21,15 +21,15 @@ export const OUTDATED = "This broker is cut off from the controller, so its view
 const isZero = (text) => /^0($|[ /])/.test(text);
 
 /**
- * A number for a sentence. With a doubt it is a lower bound, and "at least 0" says nothing.
+ * A number for a sentence. With a caveat it is a lower bound, and "at least 0" says nothing.
  * @param {Value} value
  * @param {Format} format
- * @param {Doubt} doubt
+ * @param {Caveat} caveat
  */
-export function figureText(value, format = count, doubt = null) {
+export function figureText(value, format = count, caveat = null) {
   if (value == null || Number.isNaN(value)) return UNKNOWN;
   const text = format(value);
-  if (!doubt) return text;
+  if (!caveat) return text;
   return isZero(text) ? UNKNOWN : `≥ ${text}`;
 }
 
@@ -37,11 +37,11 @@ export function figureText(value, format = count, doubt = null) {
  * A number. It is dimmed if it is unknown or zero, so that other numbers stand out.
  * @param {Value} value
  * @param {Format} format
- * @param {Doubt} doubt
+ * @param {Caveat} caveat
  */
-export function figure(value, format = count, doubt = null) {
-  const text = figureText(value, format, doubt);
-  const title = doubt || (text === UNKNOWN ? "Unknown" : null);
+export function figure(value, format = count, caveat = null) {
+  const text = figureText(value, format, caveat);
+  const title = caveat || (text === UNKNOWN ? "Unknown" : null);
   return h("span", { class: (text === UNKNOWN || isZero(text)) && "faint", title }, text);
 }
 
@@ -49,28 +49,28 @@ export function figure(value, format = count, doubt = null) {
  * "3 groups", "≥ 3 groups", or a dash.
  * @param {Value} value
  * @param {string} noun
- * @param {Doubt} doubt
+ * @param {Caveat} caveat
  */
-export function tally(value, noun, doubt = null) {
-  return figure(value, (known) => plural(known, noun), doubt);
+export function tally(value, noun, caveat = null) {
+  return figure(value, (known) => plural(known, noun), caveat);
 }
 
 /**
- * `tone`, except that nothing is green in doubt, or while the page cannot be refreshed.
+ * `tone`, except that nothing is green with a caveat, or while the page cannot be refreshed.
  * @param {string} tone
- * @param {Doubt} doubt
+ * @param {Caveat} caveat
  */
-export function certainTone(tone, doubt = null) {
-  return tone === "ok" && (doubt || freshness().error) ? "neutral" : tone;
+export function certainTone(tone, caveat = null) {
+  return tone === "ok" && (caveat || freshness().error) ? "neutral" : tone;
 }
 
 /**
  * A label with a dot, for a state. Without `text`, the state is unknown.
  * @param {?string} text
  * @param {string} tone
- * @param {Doubt} doubt
+ * @param {Caveat} caveat
  */
-export function status(text = null, tone = "neutral", doubt = null) {
-  const attributes = { class: text ? certainTone(tone, doubt) : "neutral", title: doubt };
+export function status(text = null, tone = "neutral", caveat = null) {
+  const attributes = { class: text ? certainTone(tone, caveat) : "neutral", title: caveat };
   return h("span.chip.status", attributes, text || "Unknown");
 }

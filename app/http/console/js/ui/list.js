@@ -41,7 +41,7 @@ export function listPage({
   text,
   actions,
   warning,
-  doubt,
+  caveat,
   source,
   rows,
   key,
@@ -56,7 +56,7 @@ export function listPage({
   const list = () => {
     const { items, footer } = paged(found);
     if (items.length) return [table(columns, items, key), footer];
-    if (doubt) return emptyState({ icon: "warning", title: `No ${noun}s are known` });
+    if (caveat) return emptyState({ icon: "warning", title: `No ${noun}s are known` });
     return route.params.get("q") ? noMatches(`${noun}s`) : emptyState(empty);
   };
   const content = [
@@ -68,7 +68,7 @@ export function listPage({
       h(
         "div.toolbar",
         searchField(`Search ${noun}s`, searchDelayMs),
-        found && h("span.summary", tally(found.length, noun, doubt)),
+        found && h("span.summary", tally(found.length, noun, caveat)),
       ),
       found ? list() : pending(source),
     ),

@@ -264,7 +264,7 @@ export function segments(name, current, options) {
   );
 }
 
-/** The tabs of a page, each `{label, href, isCurrent, count, doubt}`. */
+/** The tabs of a page, each `{label, href, isCurrent, count, caveat}`. */
 export function tabs(items) {
   return h(
     "nav.tabs",
@@ -274,7 +274,7 @@ export function tabs(items) {
         "a",
         { href: item.href, "aria-current": item.isCurrent && "page" },
         item.label,
-        item.count != null && h("span.count", figureText(item.count, count, item.doubt)),
+        item.count != null && h("span.count", figureText(item.count, count, item.caveat)),
       ),
     ),
   );
