@@ -105,6 +105,10 @@ def test_acls_apply_to_subjects_and_to_the_history(launcher):
         equal(payloads(rows), [{"a": "text"}], "the payloads")
     for (row,) in bob.history("topic=rows"), bob.rows("history", "--topic", "rows"):
         assert row["error"] and not isinstance(row.get("value"), dict), row
+    for rule in "allow bob read subject:*", "deny bob read subject:private":
+        admin.cli("acl", *rule.split())
+    equal(bob.ok("/subjects"), ["rows-value"], "the list with a deny")
+    equal([bob.open(path).status for path in (f"/schemas/ids/{own}", f"/schemas/ids/{other}", "/subjects/private/versions/1")], [200, 403, 403], "the statuses")
 
 
 def test_sparkplug_metrics_have_the_names_of_the_last_birth(launcher):

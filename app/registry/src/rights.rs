@@ -1,7 +1,9 @@
 //! What the user of a request may do.
 
 use highwater_broker::Security;
-use highwater_metadata::acl::{Authorizer, CLUSTER_NAME, Identity, Operation, ResourceType};
+use highwater_metadata::acl::{
+    Authorizer, CLUSTER_NAME, Decision, Identity, Operation, ResourceType,
+};
 use highwater_server::browser::authorize;
 
 use crate::Changes;
@@ -9,7 +11,7 @@ use crate::error::{Code, Result};
 
 /// The rights of one user.
 pub(crate) trait Rights {
-    /// Whether the user may read `subject`. Any allowed operation on it implies that.
+    /// Whether the user may read `subject`. Any allowed operation on it implies that, unless an ACL denies it.
     fn sees(&self, subject: &str) -> bool;
 
     /// Checks `operation` on `subject`, or else on the cluster, and logs a denial.
@@ -31,13 +33,26 @@ impl<'a> AclRights<'a> {
             who,
         }
     }
+
+    /// The operation that decides whether the user reads `subject`. Every allowed operation implies DESCRIBE,
+    /// but a deny of READ does not deny it.
+    fn reading(&self, subject: &str) -> Operation {
+        let (who, kind) = (self.who, ResourceType::Subject);
+        match self
+            .authorizer
+            .authorize(who, Operation::Read, kind, subject)
+        {
+            decision @ Decision::By(_) if !decision.is_allowed() => Operation::Read,
+            _ => Operation::Describe,
+        }
+    }
 }
 
 impl Rights for AclRights<'_> {
     fn sees(&self, subject: &str) -> bool {
         let (who, kind) = (self.who, ResourceType::Subject);
         self.authorizer
-            .authorize(who, Operation::Describe, kind, subject)
+            .authorize(who, self.reading(subject), kind, subject)
             .is_allowed()
     }
 
@@ -45,6 +60,10 @@ impl Rights for AclRights<'_> {
         let resource = subject.map_or((ResourceType::Cluster, CLUSTER_NAME), |subject| {
             (ResourceType::Subject, subject)
         });
+        let operation = match (operation, subject) {
+            (Operation::Read, Some(subject)) => self.reading(subject),
+            _ => operation,
+        };
         let allowed = authorize(self.security, self.who, operation, resource);
         allowed.map_err(|denied| Code::Denied.because(denied.to_string()))
     }

@@ -192,7 +192,7 @@ impl<'a> Call<'a> {
     }
 
     fn require_read(&self, subject: &str) -> Result<()> {
-        self.rights.require(Operation::Describe, Some(subject))
+        self.rights.require(Operation::Read, Some(subject))
     }
 
     /// Rejects a change of a subject, or of the registry, that is read-only.
