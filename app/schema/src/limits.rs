@@ -24,6 +24,9 @@ pub const STEPS_MAX: usize = 2_000_000;
 /// The estimated memory of a Protobuf record while it is converted.
 pub const PROTOBUF_MEMORY_MAX: usize = 32 << 20;
 
+/// The estimated memory of a Protobuf schema with its imports.
+pub const PROTOBUF_SCHEMA_MEMORY_MAX: usize = 8 << 20;
+
 /// The size of the JSON of a record of `len` bytes. A few bytes can stand for any number of nulls.
 #[must_use]
 pub fn json_bytes_max(len: usize) -> usize {

@@ -114,6 +114,25 @@ fn a_schema_beyond_a_limit_is_refused_with_the_reason() {
             format!("{option}{} = {{}};", ".o".repeat(20_000)),
             "nested deeper",
         ),
+        (
+            Protobuf,
+            format!(
+                "package {};{}",
+                "a".repeat(100_000),
+                "message M {}".repeat(100)
+            ),
+            "too many declarations",
+        ),
+        (
+            Protobuf,
+            format!("message M {{{}}}", "X f = 1;".repeat(50_000)),
+            "too many declarations",
+        ),
+        (
+            Protobuf,
+            "syntax = 'proto3';\nmessage M { X f = 1; }".to_owned(),
+            "schema:2:13",
+        ),
         (Protobuf, "import 'Cargo.toml';".to_owned(), "not found"),
         (
             Protobuf,

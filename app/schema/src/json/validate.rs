@@ -54,7 +54,9 @@ impl Node {
 }
 
 fn matches(pattern: &str, text: &str, work: &mut Work) -> Checked<bool> {
-    work.spend(16 + pattern.len() + text.len())?;
+    // A counted repetition can make the library fall back to its slowest engine.
+    let weight = if pattern.contains('{') { 8 } else { 1 };
+    work.spend(16 + pattern.len() + weight * text.len())?;
     match RegexBuilder::new(pattern)
         .size_limit(PATTERN_BYTES_MAX)
         .build()

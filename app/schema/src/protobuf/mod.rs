@@ -7,7 +7,9 @@ mod compare;
 mod imports;
 mod print;
 mod record;
+mod size;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -17,7 +19,7 @@ use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
 use crate::definition::Dependencies;
-use crate::limits::{RECORD_DEPTH_MAX, SCHEMA_BYTES_MAX};
+use crate::limits::{PROTOBUF_SCHEMA_MEMORY_MAX, SCHEMA_BYTES_MAX};
 
 pub(crate) use record::decode_message;
 
@@ -25,6 +27,10 @@ pub(crate) use record::decode_message;
 const ROOT: &str = "schema";
 
 const FILE_DESCRIPTOR: &str = "google.protobuf.FileDescriptorProto";
+
+/// The largest text whose errors have a line and a column after parsing. The compiler searches the whole
+/// text for each error.
+const LOCATED_BYTES_MAX: usize = 16 << 10;
 
 /// A compiled file, with its imports.
 pub(crate) struct ProtobufSchema {
@@ -38,9 +44,9 @@ impl ProtobufSchema {
     pub(crate) fn parse(text: &str, others: &Dependencies) -> Result<(Self, String), String> {
         let mut sources = Sources::default();
         for (index, other) in others.all.iter().enumerate() {
-            let names = others.names.iter().filter(|(_, named)| **named == index);
+            let mut names = others.names.iter().filter(|(_, named)| **named == index);
             // Each copy would be compiled, and would define the same names.
-            if let Some((name, _)) = names.last() {
+            if let Some((name, _)) = names.next_back() {
                 let converted = sources.convert(&other.text)?;
                 let text = converted.unwrap_or_else(|| other.text.clone());
                 sources.0.insert(name.clone(), text);
@@ -71,7 +77,11 @@ fn descriptor(pool: &DescriptorPool, bytes: &[u8]) -> Result<DynamicMessage, Str
     let own = pool.get_message_by_name(FILE_DESCRIPTOR);
     let message = own.or_else(|| DescriptorPool::global().get_message_by_name(FILE_DESCRIPTOR));
     let decoded = DynamicMessage::decode(message.expect("it is a well-known type"), bytes);
-    decoded.map_err(|error| format!("it is neither .proto text nor a descriptor: {error}"))
+    decoded.map_err(|error| not_a_descriptor(error.to_string()))
+}
+
+fn not_a_descriptor(why: String) -> String {
+    format!("it is neither .proto text nor a descriptor: {why}")
 }
 
 /// The texts that may be imported, by path.
@@ -87,7 +97,9 @@ impl Sources {
         if bytes.is_empty() {
             return Err("it is empty".to_owned());
         }
-        let plain = print::file(&descriptor(&DescriptorPool::global(), &bytes)?)?;
+        let message = DescriptorPool::global().get_message_by_name(FILE_DESCRIPTOR);
+        let plain = decode_message(message.expect("it is a well-known type"), &bytes);
+        let plain = print::file(&plain.map_err(not_a_descriptor)?)?;
         // Custom options can be read only once their declarations are compiled.
         let pool = self.compile(&plain)?.parent_pool().clone();
         print::file(&descriptor(&pool, &bytes)?).map(Some)
@@ -99,7 +111,10 @@ impl Sources {
         }
         let mut sources = self.clone();
         sources.0.insert(ROOT.to_owned(), text.to_owned());
-        let mut compiler = Compiler::with_file_resolver(sources);
+        let mut compiler = Compiler::with_file_resolver(Resolver {
+            sources,
+            memory: Cell::new(0),
+        });
         match compiler.open_file(ROOT) {
             Ok(compiler) => Ok(compiler
                 .descriptor_pool()
@@ -123,52 +138,39 @@ fn is_edition(line: &str) -> bool {
     rest.is_some_and(|rest| rest.trim_start().starts_with('='))
 }
 
-impl FileResolver for Sources {
+/// Opens the files of one compilation.
+struct Resolver {
+    sources: Sources,
+    /// The estimated memory of the files that it has opened.
+    memory: Cell<usize>,
+}
+
+impl FileResolver for Resolver {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
         // The decoder relies on the shapes of the well-known types, so no reference replaces them.
         if let Ok(file) = GoogleFileResolver::new().open_file(name) {
             return Ok(file);
         }
-        let text = self.0.get(name).cloned().or_else(|| imports::text_of(name));
+        let text = self
+            .sources
+            .0
+            .get(name)
+            .cloned()
+            .or_else(|| imports::text_of(name));
         let text = text.ok_or_else(|| protox::Error::file_not_found(name))?;
-        check_nesting(&text).map_err(protox::Error::new)?;
-        File::from_source(name, &text)
-    }
-}
-
-/// The compiler's own limit is only on messages, and not on the values or the names of options.
-fn check_nesting(text: &str) -> Result<(), String> {
-    let (mut rest, mut depth, mut dots) = (text.as_bytes(), 0_usize, 0);
-    while let Some(byte) = rest.split_off_first() {
-        match (*byte, rest.first()) {
-            (b'{' | b'<' | b'[', _) => (depth, dots) = (depth + 1, 0),
-            (b'}' | b'>' | b']', _) => (depth, dots) = (depth.saturating_sub(1), 0),
-            (b';' | b',' | b':' | b'=', _) => dots = 0,
-            (b'.', _) => dots += 1,
-            (b'/', Some(b'/')) | (b'#', _) => skip_past(&mut rest, b"\n"),
-            (b'/', Some(b'*')) => {
-                rest = &rest[1..];
-                skip_past(&mut rest, b"*/");
-            }
-            (quote @ (b'"' | b'\''), _) => {
-                while let Some(byte) = rest.split_off_first().filter(|byte| **byte != quote) {
-                    if *byte == b'\\' {
-                        rest.split_off_first();
-                    }
-                }
-            }
-            _ => {}
+        let memory = self.memory.get() + size::memory_of(&text).map_err(protox::Error::new)?;
+        self.memory.set(memory);
+        if memory > PROTOBUF_SCHEMA_MEMORY_MAX {
+            let why =
+                "with its imports, it has too many declarations for the length of their names";
+            return Err(protox::Error::new(why));
         }
-        if depth.max(dots) > RECORD_DEPTH_MAX {
-            return Err(format!(
-                "it is nested deeper than {RECORD_DEPTH_MAX} levels"
-            ));
+        let file = File::from_source(name, &text)?;
+        if name == ROOT && text.len() <= LOCATED_BYTES_MAX {
+            return Ok(file);
         }
+        let mut descriptor = file.file_descriptor_proto().clone();
+        descriptor.source_code_info = None;
+        Ok(File::from_file_descriptor_proto(descriptor))
     }
-    Ok(())
-}
-
-fn skip_past(rest: &mut &[u8], end: &[u8]) {
-    let found = rest.windows(end.len()).position(|window| window == end);
-    *rest = &rest[found.map_or(rest.len(), |index| index + end.len())..];
 }
