@@ -241,6 +241,7 @@ mod tests {
                     partition: TopicIdPartition::new(TopicId([1; 16]), partition),
                     from: Offset(from),
                     end: Offset(from + PAGE_RECORDS),
+                    planned_end: Offset(2_000),
                 };
                 let lowest = (from..range.end.0)
                     .map(|offset| time(partition, offset))

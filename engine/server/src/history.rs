@@ -138,6 +138,7 @@ impl History {
                 partition,
                 from,
                 end,
+                planned_end: end,
             })
         };
         let lookups = stream::iter(selection.partitions()).map(async |partition| {
@@ -193,6 +194,10 @@ impl History {
         let filled = self.fill(&mut page, &selection, request.range).await;
         throttle.record(quotas.1, page.len);
         match filled {
+            Ok(_) if self.is_superseded(request.range) => Err(BrowseError::NotFound(
+                "The topic was compacted while it was read, so keys may be missing. Try again."
+                    .to_owned(),
+            )),
             Ok(next) => Ok(HistoryReply::Page(HistoryPage {
                 next,
                 lowest_ms: page.lowest_ms,
@@ -203,6 +208,16 @@ impl History {
             }
             Err(_) => Err(self.unavailable(who, partition)),
         }
+    }
+
+    /// Whether compaction may have removed a record in favour of one after the plan, so that the result
+    /// would have neither. It uses no record above the last stable offset.
+    fn is_superseded(&self, range: HistoryRange) -> bool {
+        let replica = self.broker.catalog().with_key(range.partition).cloned();
+        replica.is_some_and(|replica| {
+            let basis = replica.with_log(|log| log.pending_compaction().end());
+            basis.min(replica.offsets().last_stable) > range.planned_end
+        })
     }
 
     /// Checks the rights of `who`. Returns the timestamps too, which those may narrow.

@@ -565,6 +565,7 @@ fn schemas_and_history() -> Vec<Vec<Sample>> {
         partition: PARTITION,
         from: Offset(3),
         end: Offset(4),
+        planned_end: Offset(5),
     };
     let page = HistoryPage {
         next: Offset(4),

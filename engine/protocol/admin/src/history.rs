@@ -44,6 +44,8 @@ encoded! {
         pub from: Offset,
         /// The end, exclusive.
         pub end: Offset,
+        /// The end of the plan of which this is a part.
+        pub planned_end: Offset,
     }
 }
 

@@ -199,3 +199,48 @@ fn a_range_of_time_has_its_late_records_and_reads_little_else() {
         assert!(next.start > Offset(13_900), "{next:?}");
     });
 }
+
+#[test]
+fn a_plan_is_refused_once_later_records_have_superseded_its_own() {
+    use highwater_protocol_admin::history::*;
+    on(1, async |world| {
+        let configs = [
+            "cleanup.policy=compact",
+            "segment.ms=1000",
+            "min.cleanable.dirty.ratio=0",
+        ];
+        world.create("keys", (1, 1), &configs).await;
+        let query = HistoryQuery {
+            source: HistorySource::Kafka {
+                topic: "keys".to_owned(),
+                keys: Vec::new(),
+            },
+            since_ms: 0,
+            until_ms: i64::MAX,
+        };
+        let admin = AdminRequests::new(&world.servers[0]);
+        let mut requests = Vec::new();
+        for _ in 0..3 {
+            fill(world, "keys", "", 1_000).await;
+            world.pass(60_000).await;
+            let plan = PlanHistory(query.clone());
+            let plan = admin.call(&world.admin, BrokerId(1), &plan).await;
+            requests.push(ReadHistory {
+                query: query.clone(),
+                range: plan.unwrap().unwrap().unwrap()[0],
+                bytes_max: 1 << 20,
+                has_entries: true,
+            });
+        }
+        let read = async |request| admin.call(&world.admin, BrokerId(1), request).await;
+        let (old, new) = (read(&requests[0]).await, read(&requests[2]).await);
+        assert!(
+            matches!(&old, Some(Ok(Err(Refusal::NotFound(why)))) if why.contains("compacted")),
+            "{old:?}"
+        );
+        assert!(
+            matches!(new, Some(Ok(Ok(HistoryReply::Page(_))))),
+            "{new:?}"
+        );
+    });
+}
