@@ -51,6 +51,7 @@ impl Reader<'_> {
             )
             .into());
         }
+        client.discover()?;
         let (mut decoder, mut lookup) = (Decoder::default(), ClientLookup(client.sibling()));
         // A device that is born again within the range may change its aliases.
         let widened = with_births(&query).filter(|widened| {

@@ -58,8 +58,13 @@ impl Client {
         result
     }
 
-    fn discover(&mut self) -> Result<(), ClientError> {
-        if self.discovered.is_empty() {
+    /// Learns the brokers of the cluster, so that this client and its later siblings outlive their bootstrap
+    /// brokers.
+    ///
+    /// # Errors
+    /// That of the Metadata request.
+    pub fn discover(&mut self) -> Result<(), ClientError> {
+        if self.discovered.is_empty() && self.in_process.is_none() {
             let request = MetadataRequest::default().with_topics(Some(Vec::new()));
             let cluster = Cluster::read(&self.call(&request, METADATA_MAX)?);
             self.discovered = cluster.brokers.into_values().collect();
