@@ -227,6 +227,7 @@ fn a_restore_selects_the_cluster_the_backup_and_the_topics() {
     let old = fixture.source("");
     produce(&old, "u", "1\n2");
     assert_eq!(consume(&old, "u -g g"), "12");
+    with_input(&old, "schema register t-value - --format avro", "\"int\"");
     command(&old, "backup create");
     produce(&old, "t", "c");
     command(&old, "backup create");
@@ -235,6 +236,7 @@ fn a_restore_selects_the_cluster_the_backup_and_the_topics() {
     fixture.restore("new/data", "--backup 1 --topic t", 0);
     let new = fixture.start("new", "");
     assert_eq!(consume(&new, "t"), "ab");
+    assert_has(&command(&new, "schema list"), "t-value");
     produce(&new, "u", "3\n4\n5");
     assert_eq!(consume(&new, "u -g g"), "345");
 

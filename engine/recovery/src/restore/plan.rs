@@ -10,8 +10,8 @@ use highwater_metadata::{MetadataRecord, MetadataState, PartitionState, StaticSe
 use highwater_remote::BackupContents;
 use highwater_runtime::ObjectsConfig;
 use highwater_types::{
-    ClusterLevel, CompactionState, Extent, LeaderEpoch, LogCopy, Offset, RemoteLog, Tier,
-    TopicIdPartition, TopicPartition, UptimePeriod,
+    ClusterLevel, CompactionState, Extent, LeaderEpoch, LogCopy, Offset, RemoteLog, SCHEMAS_TOPIC,
+    Tier, TopicIdPartition, TopicPartition, UptimePeriod,
 };
 
 use super::{RestoreError, RestoreOptions};
@@ -202,8 +202,10 @@ fn new_metadata(
         }
     };
     let end_of = |key| copies.get(&key).map_or(Offset::ZERO, |it| it.log.end);
+    let is_named = |name: &str| options.topics.iter().any(|topic| topic == name);
+    // Records are unreadable without their schemas, whose ids would be given out again.
     let is_selected =
-        |name: &str| options.topics.is_empty() || options.topics.iter().any(|it| it == name);
+        |name: &str| options.topics.is_empty() || is_named(name) || name == SCHEMAS_TOPIC;
     let is_restored = |id| old.topic_by_id(id).is_some_and(|it| is_selected(&it.name));
     let overrides = setting_overrides(old, options, tier_store);
     let mut records = old.clone().recovered(0, &[], &state_of, &end_of).records();

@@ -44,7 +44,7 @@ pub(in crate::command) struct RestoreArgs {
     backup: Option<u64>,
     #[command(flatten)]
     store: StoreArgs,
-    /// Restore only this topic and the internal ones; may be repeated.
+    /// Restore only this topic, the schemas and the internal topics; may be repeated.
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
     /// The node id of the broker that will use the data directory [default: node.id, or 1].
