@@ -150,7 +150,7 @@ impl Meter {
         } else {
             "writing"
         };
-        if phase == Phase::Reading && io::IsTerminal::is_terminal(&io::stdout()) {
+        if phase == Phase::Reading && io::IsTerminal::is_terminal(&terminal::raw_stdout()) {
             self.bar.finish_and_clear();
         } else if !self.bar.is_hidden() {
             self.bar.update(|state| {
