@@ -43,6 +43,9 @@ def test_a_user_with_only_mqtt_rights_publishes_and_clears(tab, brokers):
     tab.enter("#clear")
     tab.submit()
     tab.sees("No retained message", within=".panel")
+    tab.go("/mqtt/tree", open="lamps")
+    tab.reload()
+    tab.sees("hall", within=".tree")
 
 
 def test_numbers_are_sorted_by_value_across_the_pages_of_the_api(tab, brokers):

@@ -82,7 +82,7 @@ fn the_tree_merges_retained_messages_with_all_subscriptions() {
         away.subscribe(&["c/+/x", "$share/h/a/b"], 1).await;
         away.disconnect().await;
         let root = [
-            " 3 0>", "# 0 1", "a 4 4>=", "a! 1 0=", "a- 1 0>", "b 1 0>", "c 0 1>",
+            " 3 0>", "# 0 1", "a 4 4>=", "a! 1 0=", "a- 1 0>", "b 1 0>", "c 0 1>", "gone 0 0",
         ];
         assert_eq!(children(world, admin, None).await, root);
         assert_eq!(

@@ -16,7 +16,7 @@ pub struct LatestMessage {
     pub(super) offset: Offset,
     /// When the message expires, in ms since the Unix epoch.
     pub(super) expiry_ms: Option<i64>,
-    /// Whether the record clears a retained message or is a tombstone. It then hides the name.
+    /// Whether the record is a tombstone. It then hides the name.
     pub(super) is_deletion: bool,
     /// The record's timestamp in ms, or -1. It is no later than the time at which it was read.
     pub timestamp: i64,

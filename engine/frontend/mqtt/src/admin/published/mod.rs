@@ -277,8 +277,7 @@ impl PublishedNames {
                 partition,
                 offset: frame.offset,
                 expiry_ms: message.and_then(|message| message.fields.expiry_ms),
-                is_deletion: payload.is_empty()
-                    && message.is_none_or(|message| message.fields.retain),
+                is_deletion: frame.value.is_none(),
                 timestamp: frame.timestamp.min(now_ms),
                 preview: payload[..payload.len().min(PREVIEW_BYTES)].into(),
                 payload_len: payload.len(),
