@@ -43,6 +43,8 @@ def test_a_topic_that_refuses_writes_is_red(tab, brokers):
     brokers.kill_or_restart(3)
     tab.go("/topic", name="strict")
     tab.sees("1 refusing acks=all", within=".page-header .bad")
+    tab.go("/topics")
+    tab.rows(lambda rows: any(row[0] == "strict" and "1 refusing acks=all" in row for row in rows))
 
 
 def test_without_a_majority_the_dead_are_named_and_nothing_is_in_sync(tab, brokers):

@@ -45,6 +45,8 @@ pub struct TopicSummary {
     pub bytes: Option<u64>,
     /// The partitions with a replica outside the ISR; `None` if the metadata may be stale.
     pub under_replicated: Option<usize>,
+    /// The partitions that refuse `acks=all`; `None` if the metadata may be stale.
+    pub under_min_isr: Option<usize>,
     /// The partitions without a leader; `None` if the metadata may be stale.
     pub offline: Option<usize>,
 }
@@ -188,9 +190,10 @@ pub(super) fn list(
             let values = leaders.as_ref()?.iter().map(|it| of(it));
             Some(values.fold(0, u64::saturating_add))
         };
+        let min_isr = request.local.topic_settings(topic).min_insync_replicas as usize;
         let count = |is_counted: fn(PartitionFacts) -> bool| {
-            // Neither count depends on `min.insync.replicas`.
-            let facts = topic.partitions.iter().map(|it| PartitionFacts::of(it, 1));
+            let partitions = topic.partitions.iter();
+            let facts = partitions.map(|partition| PartitionFacts::of(partition, min_isr));
             let counted = facts.filter(|it| is_counted(*it));
             (!request.is_stale).then(|| counted.count())
         };
@@ -207,6 +210,7 @@ pub(super) fn list(
             high_watermarks: sum(|it| it.high_watermark.0),
             bytes: sum(|it| it.bytes).filter(|_| shows_bytes),
             under_replicated: count(PartitionFacts::is_under_replicated),
+            under_min_isr: count(PartitionFacts::is_under_min_isr),
             offline: count(PartitionFacts::is_offline),
         }
     });
