@@ -67,7 +67,7 @@ def test_each_setting_has_the_description_that_kafka_clients_get(tab, brokers):
 
 def test_groups_show_lag_in_records_and_time_and_their_members(tab, brokers):
     tab.go("/groups")
-    tab.rows(lambda rows: any(row[0] == "billing" and row[-2] == "75" and row[-1].startswith("2 h") for row in rows))
+    tab.rows(lambda rows: any(row[0] == "billing" and row[-2] == "≥ 75" and row[-1].startswith("≥ 2 h") for row in rows))
     tab.rows(lambda rows: ["ledger", "Stable"] in [row[:2] for row in rows])
     tab.save("groups")
     tab.go("/group", name="ledger", tab="members")

@@ -48,6 +48,9 @@ def test_partitions_without_an_offset_make_the_lag_a_lower_bound(tab, brokers):
     brokers.run("group", "reset", "partial", "--topic", "thirds", "-p", 0, "--to", 39)
     tab.go("/topic", name="thirds", tab="groups")
     tab.rows(lambda rows: rows == [["partial", "1", "≥ 61"]])
+    for page in "/groups", "/":
+        tab.go(page)
+        tab.rows(lambda rows: any(row[0] == "partial" and "≥ 61" in row for row in rows))
     tab.go("/group", name="partial")
     tab.sees("Lag≥ 61", "no offset in some partitions")
     tab.enter("#reset", to="end")
@@ -62,6 +65,8 @@ def test_deleted_records_are_a_loss_and_no_lag(tab, brokers):
     brokers.run("topic", "delete-records", "trimmed", "-p", 0, "--before", 80, "--yes")
     tab.go("/topic", name="trimmed")
     tab.sees("lag 2070 deleted")
+    tab.go("/groups")
+    tab.rows(lambda rows: any(row[0] == "late" and "20" in row for row in rows))
     tab.go("/group", name="late")
     tab.sees("Lag20", "Deleted before the group read them: 70 offsets")
     tab.save("group-with-loss")

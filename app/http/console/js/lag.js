@@ -22,3 +22,15 @@ export function splitLag({ committed, log_start, high_watermark, lag }) {
     deleted: deleted != null && Number(deleted) < 0 ? 0 : deleted,
   };
 }
+
+/**
+ * The groups of `/api/groups`, each with a `lag` without the deleted offsets, and its `caveat`.
+ * @param {{lag: Count, deleted: Count, is_lag_partial: boolean}[]} [groups]
+ */
+export function withReadableLag(groups) {
+  return groups?.map((group) => ({
+    ...group,
+    lag: difference(group.lag, group.deleted),
+    caveat: group.is_lag_partial && UNCOMMITTED,
+  }));
+}

@@ -49,7 +49,11 @@ pub struct GroupSummary {
     /// The sum of [`GroupOffset::lag`] over the committed offsets; `None` if there are none, or if
     /// it is unknown for one.
     pub lag: Option<u64>,
-    /// Likewise, the maximum of [`GroupOffset::lag_seconds`].
+    /// How many offsets of `lag` are deleted.
+    pub deleted: Option<u64>,
+    /// Whether a partition of `topics` has no committed offset, so that `lag` omits it.
+    pub is_lag_partial: bool,
+    /// The maximum of [`GroupOffset::lag_seconds`], or `None` like `lag`.
     pub lag_seconds: Option<f64>,
 }
 
@@ -78,6 +82,8 @@ pub struct Group {
     pub dead_letter_topic: Option<String>,
     /// See [`GroupSummary::lag`].
     pub lag: Option<u64>,
+    /// See [`GroupSummary::is_lag_partial`].
+    pub is_lag_partial: bool,
     /// See [`GroupSummary::lag_seconds`].
     pub lag_seconds: Option<f64>,
     /// The members, ordered by id.
@@ -168,6 +174,8 @@ pub(super) fn list(request: &Request<'_>, found: Groups, replicas: &Replicas) ->
             members: group.member_count,
             topics: topics.iter().map(|(it, _)| it.name.to_string()).collect(),
             lag: lag.records,
+            deleted: lag.deleted,
+            is_lag_partial: lag.is_partial,
             lag_seconds: lag.seconds,
         }
     });
@@ -308,6 +316,7 @@ pub(super) fn describe(
         assignment_epoch: details.assignment_epoch,
         dead_letter_topic: dead_letters.map(|it| it.topic),
         lag: lag.records,
+        is_lag_partial: lag.is_partial,
         lag_seconds: lag.seconds,
         members,
     }

@@ -11,6 +11,10 @@ use crate::peer::{GroupReport, ReplicaReport};
 pub(super) struct Lag {
     /// The sum of [`record_count`].
     pub records: Option<u64>,
+    /// How many of `records` are below the log start offset.
+    pub deleted: Option<u64>,
+    /// Whether a partition of a topic is not counted, because it has no committed offset.
+    pub is_partial: bool,
     /// The age of the oldest first uncommitted record, in seconds.
     pub seconds: Option<f64>,
 }
@@ -34,8 +38,11 @@ impl Lag {
             Some(..0) => None,
             Some(timestamp) => Some(now_ms.saturating_sub(timestamp).max(0)),
         });
+        let records = record_count(leader, committed, complete_count);
         Self {
-            records: Some(record_count(leader, committed, complete_count)),
+            records: Some(records),
+            deleted: Some(records.saturating_sub(leader.high_watermark.since(leader.log_start))),
+            is_partial: false,
             seconds: age_ms.map(|ms| ms as f64 / 1e3),
         }
     }
@@ -62,17 +69,19 @@ impl Lag {
                 now_ms,
             )
         });
-        lags.reduce(Self::plus).unwrap_or_default()
+        Self {
+            is_partial: offsets.len() < topic.partitions.len(),
+            ..lags.reduce(Self::plus).unwrap_or_default()
+        }
     }
 
     pub fn plus(self, other: Self) -> Self {
-        let (records, seconds) = (
-            self.records.zip(other.records),
-            self.seconds.zip(other.seconds),
-        );
+        let sum = |a: Option<u64>, b: Option<u64>| Some(a?.saturating_add(b?));
         Self {
-            records: records.map(|(a, b)| a.saturating_add(b)),
-            seconds: seconds.map(|(a, b)| a.max(b)),
+            records: sum(self.records, other.records),
+            deleted: sum(self.deleted, other.deleted),
+            is_partial: self.is_partial || other.is_partial,
+            seconds: self.seconds.zip(other.seconds).map(|(a, b)| a.max(b)),
         }
     }
 }

@@ -3,7 +3,7 @@
 import { addressOption, hiddenCaveat, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { count, difference, duration, plural, ranges, sum } from "../format.js";
-import { UNCOMMITTED, splitLag } from "../lag.js";
+import { UNCOMMITTED, splitLag, withReadableLag } from "../lag.js";
 import { spelled } from "../names.js";
 import { choice, link, param, recordLink } from "../router.js";
 import { query } from "../store.js";
@@ -31,8 +31,6 @@ import { groupBar, scaleOf } from "./partitions.js";
 
 const TOPICS_SHOWN = 2;
 const LAG_HINT = "Records that the group has not committed or, in a share group, processed";
-const TOTAL_LAG_HINT =
-  "The offsets after those that the group has committed, even if they are deleted. Partitions without a committed offset are not counted";
 const TIME_LAG_HINT = "Age of the first record that the group has not committed or processed";
 const TYPE_HINT = "The group protocol: classic, consumer (KIP-848) or share (KIP-932)";
 const LAG_COLUMNS = [
@@ -42,7 +40,7 @@ const LAG_COLUMNS = [
     hint: LAG_HINT,
     isNumber: true,
     sort: ({ lag }) => lag,
-    cell: ({ lag }) => figure(lag),
+    cell: ({ lag, caveat }) => figure(lag, count, caveat),
   },
   {
     id: "time",
@@ -50,7 +48,7 @@ const LAG_COLUMNS = [
     hint: TIME_LAG_HINT,
     isNumber: true,
     sort: ({ lag_seconds }) => lag_seconds,
-    cell: ({ lag_seconds }) => figure(lag_seconds, duration),
+    cell: ({ lag_seconds, caveat }) => figure(lag_seconds, duration, caveat),
   },
 ];
 
@@ -92,8 +90,7 @@ const COLUMNS = [
     isNumber: true,
     cell: ({ coordinator }) => figure(coordinator),
   },
-  { ...LAG_COLUMNS[0], hint: TOTAL_LAG_HINT },
-  LAG_COLUMNS[1],
+  ...LAG_COLUMNS,
 ];
 
 const CONSUMER_MEMBER_COLUMNS = [
@@ -113,7 +110,7 @@ const CONSUMER_MEMBER_COLUMNS = [
 
 export function groupsPage() {
   const groups = query("groups");
-  const all = groups.data?.groups;
+  const all = withReadableLag(groups.data?.groups);
   const found = all?.filter(
     ({ group, topics }) => matchesSearch(group) || topics.some(matchesSearch),
   );
@@ -189,7 +186,7 @@ function loadedGroup(response) {
   const committed = group.offsets.filter((row) => row.committed != null);
   const lag = committed.length ? sum(committed, (row) => row.lag) : null;
   const deleted = sum(committed, (row) => row.deleted ?? 0);
-  const caveat = lagCaveat(committed, group.offsets);
+  const caveat = (group.is_lag_partial || committed.length < group.offsets.length) && UNCOMMITTED;
   const tab = choice("tab", ["offsets", "members"]);
   const tabOf = (id, label) => ({
     label,
@@ -248,14 +245,6 @@ function loadedGroup(response) {
     tabs([tabOf("offsets", "Offsets"), tabOf("members", "Members")]),
     h("section.card", { key: tab }, tab === "offsets" ? offsets(group) : members(group)),
   ];
-}
-
-function lagCaveat(committed, all) {
-  const topics = query("topics", {}, { intervalMs: 10_000, isBackground: true }).data?.topics;
-  if (!topics) return "Some partitions may not be counted";
-  const names = new Set(all.map(({ topic }) => topic));
-  const total = sum(topics, ({ name, partitions }) => (names.has(name) ? partitions : 0));
-  return committed.length < total && UNCOMMITTED;
 }
 
 function retrying({ group }) {

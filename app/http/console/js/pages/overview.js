@@ -3,6 +3,7 @@
 import { addressOption, clusterQuery, hiddenCaveat, metadataCaveat, throughput } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, duration, plural, rate, sum } from "../format.js";
+import { withReadableLag } from "../lag.js";
 import { topicsWithRates, withHistory } from "../rates.js";
 import { choice, link } from "../router.js";
 import { query } from "../store.js";
@@ -297,11 +298,15 @@ function busiestTopics(topics) {
 }
 
 function slowestGroups(groups) {
-  const all = groups.data?.groups;
+  const all = withReadableLag(groups.data?.groups);
   const columns = [
     { title: "Group", isWide: true, cell: ({ group }) => groupLink(group) },
-    { title: "Lag", isNumber: true, cell: ({ lag }) => figure(lag) },
-    { title: "Time lag", isNumber: true, cell: ({ lag_seconds }) => figure(lag_seconds, duration) },
+    { title: "Lag", isNumber: true, cell: ({ lag, caveat }) => figure(lag, count, caveat) },
+    {
+      title: "Time lag",
+      isNumber: true,
+      cell: ({ lag_seconds, caveat }) => figure(lag_seconds, duration, caveat),
+    },
   ];
   return card(
     "Consumer lag",
