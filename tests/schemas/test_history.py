@@ -43,6 +43,15 @@ def test_a_large_result_with_late_records_is_complete_and_sorted(launcher, topic
     same([int(row["n"]) for row in part], [number for number in expected if number % 7 == 3 and number > 10_000] + [0, 1, 2, 4], "a range")
 
 
+def test_keys_select_the_records_of_a_topic(launcher):
+    (node,) = start(launcher, 1, {"num.partitions": 3})
+    expected = load(node, "rows", 1000, 1)
+    rows = node.rows("history", "--topic", "rows", "--key", "plant/3/temp", "--key", "plant/30/temp", "--key", "plant/4")
+    same([payload["n"] for payload in payloads(rows)], [number for number in expected if number % 50 in (3, 30)], "the rows of the command")
+    rows = node.history("topic=rows&key=plant/3/temp")
+    same([payload["n"] for payload in payloads(rows)], [number for number in expected if number % 50 == 3], "the rows of HTTP")
+
+
 def test_a_lost_partition_or_broker_is_an_error_and_never_a_short_file(launcher):
     node, *_ = start(launcher, 3, faults=True)
     node.cli("topic", "create", "rows", "-p", 3, "-r", 1)
