@@ -117,7 +117,8 @@ def test_acls_apply_to_subjects_and_to_the_history(launcher):
     for rule in "allow bob read subject:*", "deny bob read subject:private":
         admin.cli("acl", *rule.split())
     equal(bob.ok("/subjects"), ["rows-value"], "the list with a deny")
-    equal([bob.open(path).status for path in (f"/schemas/ids/{own}", f"/schemas/ids/{other}", "/subjects/private/versions/1")], [200, 403, 403], "the statuses")
+    paths = f"/schemas/ids/{own}", f"/schemas/ids/{other}", "/subjects/private/versions/1"
+    equal([bob.open(path).status for path in paths], [200, 403, 403], "the statuses")
 
 
 def test_sparkplug_metrics_have_the_names_of_the_last_birth(launcher):
