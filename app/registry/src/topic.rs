@@ -42,7 +42,7 @@ pub(crate) struct Position {
 pub(crate) struct Topic {
     broker: Arc<Broker>,
     router: Rc<Router>,
-    /// All that the log has before `position`.
+    /// The result of applying the records below `position`.
     state: RefCell<Arc<State>>,
     /// `None` while there is no topic.
     position: Cell<Option<Position>>,
