@@ -226,7 +226,7 @@ impl Topic {
             if policy.delete || topic.partitions.len() > 1 {
                 return refuse(format!(
                     "The topic {SCHEMAS_TOPIC} must have one partition and cleanup.policy=compact, or schemas would be lost. \
-                     Change it with `highwater topic alter`, or delete it if it is empty."
+                     Change it with `highwater topic alter`, or delete it if it has no schemas."
                 ));
             }
         }

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use highwater_types::{BrokerId, Principal, TopicId};
+use highwater_types::{BrokerId, Principal, SCHEMAS_TOPIC, TopicId};
 
 use super::{Applied, CommitError, Metadata};
 use crate::acl::Identity;
@@ -120,8 +120,16 @@ impl Metadata {
             if !layers.broker_settings().delete_topic {
                 return Ok(vec![Err(DeleteTopicError::Disabled); ids.len()]);
             }
+            let schemas = draft.state().topic(SCHEMAS_TOPIC);
+            let schemas =
+                schemas.filter(|topic| !layers.topic_settings(topic).cleanup_policy.delete);
+            let protected = schemas.map(|topic| topic.id);
             let mut responses = Vec::with_capacity(ids.len());
             for id in ids {
+                if Some(*id) == protected {
+                    responses.push(Err(DeleteTopicError::Schemas));
+                    continue;
+                }
                 let record = draft.state().delete_topic(*id);
                 responses.push(record.map(|record| draft.add(record)));
             }

@@ -176,6 +176,12 @@ pub enum DeleteTopicError {
         /// The topic.
         name: String,
     },
+    /// The topic is the schema registry's, and keeps its records for ever.
+    #[error(
+        "The topic _schemas is the schema registry. Without it, new schemas would get the ids that \
+         existing records refer to. To delete it anyway, first set its cleanup.policy to delete."
+    )]
+    Schemas,
 }
 
 /// Why partitions cannot be added to a topic.

@@ -5,7 +5,6 @@ use std::io::Write;
 
 use clap::Args;
 use highwater_client::kafka::{Client, ClientError, Cluster, NewTopic, OffsetSpec, Topic};
-use highwater_types::SCHEMAS_TOPIC;
 
 use super::super::confirm::confirm;
 use super::super::each::each;
@@ -142,13 +141,8 @@ fn delete_together(
             )));
         }
         let partitions = output::count(topic.partitions.len() as u64, "partition");
-        let effect = if name == SCHEMAS_TOPIC {
-            " (the schema registry: new schemas get the ids that existing records refer to)"
-        } else {
-            ""
-        };
         let plan = format!(
-            "topic {name:?} with {partitions} and {}{effect}",
+            "topic {name:?} with {partitions} and {}",
             contents.records(topic)
         );
         if args.dry_run {

@@ -91,6 +91,7 @@ impl WireCode for DeleteTopicError {
         match self {
             Self::Unknown(error) => error.wire(),
             Self::Disabled => ResponseError::TopicDeletionDisabled,
+            Self::Schemas => ResponseError::PolicyViolation,
             Self::Internal { .. } => ResponseError::InvalidRequest,
         }
     }
