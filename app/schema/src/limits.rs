@@ -21,11 +21,28 @@ pub const WORK_DEPTH_MAX: usize = 200;
 /// The steps of one of those.
 pub const STEPS_MAX: usize = 2_000_000;
 
-/// The estimated memory of a Protobuf record while it is converted.
-pub const PROTOBUF_MEMORY_MAX: usize = 32 << 20;
+/// The estimated memory of a record while the broker converts it.
+pub const RECORD_MEMORY_MAX: usize = 32 << 20;
 
-/// The estimated memory of a Protobuf schema with its imports.
-pub const PROTOBUF_SCHEMA_MEMORY_MAX: usize = 8 << 20;
+/// The estimated memory of a schema with all that it refers to.
+pub const SCHEMA_MEMORY_MAX: usize = 8 << 20;
+
+/// Estimates the memory of the JSON `text` once it is parsed, without that of its strings.
+#[must_use]
+pub fn json_memory(text: &str) -> usize {
+    let (mut bytes, mut is_in_string, mut memory) = (text.bytes(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => drop(bytes.next()),
+            b'"' => is_in_string = !is_in_string,
+            _ if is_in_string => {}
+            b'{' => memory += 640,
+            b'[' | b',' => memory += 96,
+            _ => {}
+        }
+    }
+    memory
+}
 
 /// The size of the JSON of a record of `len` bytes. A few bytes can stand for any number of nulls.
 #[must_use]

@@ -6,8 +6,8 @@ use sha2::{Digest, Sha256};
 use crate::avro::AvroSchema;
 use crate::definition::{Dependencies, Resolve};
 use crate::json::JsonSchema;
-use crate::limits::{SCHEMA_BYTES_MAX, json_bytes_max};
-use crate::protobuf::ProtobufSchema;
+use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_MEMORY_MAX, json_bytes_max, json_memory};
+use crate::protobuf::{self, ProtobufSchema};
 use crate::{Definition, Format, LookupError};
 
 /// Equal for schemas that have the same references and differ only in layout.
@@ -18,6 +18,8 @@ pub struct Schema {
     parsed: Parsed,
     fingerprint: Fingerprint,
     len: usize,
+    /// The estimated size in memory.
+    pub(crate) memory: usize,
 }
 
 enum Parsed {
@@ -38,6 +40,15 @@ impl Schema {
             return Err(LookupError::Unusable(why));
         }
         let others = Dependencies::of(definition, resolve)?;
+        let texts = others.all.iter().map(|other| &*other.text).chain([&**text]);
+        let memory: usize = match definition.format {
+            Format::Avro | Format::Json => texts.map(json_memory).sum(),
+            Format::Protobuf => texts.flat_map(protobuf::memory_of).sum(),
+        };
+        // The Protobuf compiler checks the files that are really imported.
+        if memory > SCHEMA_MEMORY_MAX && definition.format != Format::Protobuf {
+            return Err(LookupError::Unusable(too_many_declarations()));
+        }
         let parsed = match definition.format {
             Format::Avro => AvroSchema::parse(text, &others).map(|(a, b)| (Parsed::Avro(a), b)),
             Format::Json => JsonSchema::parse(text, &others).map(|(a, b)| (Parsed::Json(a), b)),
@@ -53,6 +64,7 @@ impl Schema {
             parsed,
             fingerprint: Sha256::digest(identity.expect("it has only strings")).into(),
             len: others.len,
+            memory: others.len + memory.min(SCHEMA_MEMORY_MAX),
         })
     }
 
@@ -152,6 +164,11 @@ impl Schema {
 /// The clause for a record whose JSON would have more than `len_max` bytes.
 pub(crate) fn too_large(len_max: usize) -> String {
     format!("its JSON would have more than {len_max} bytes")
+}
+
+/// The clause for a schema above [`SCHEMA_MEMORY_MAX`].
+pub(crate) fn too_many_declarations() -> String {
+    "with what it refers to, it has too many declarations for the length of their names".to_owned()
 }
 
 /// The clause for a record that is nested too deeply.

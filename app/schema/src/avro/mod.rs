@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use crate::definition::Dependencies;
+use crate::limits::SCHEMA_MEMORY_MAX;
+use crate::schema::too_many_declarations;
 use crate::work::brief;
 
 pub(crate) use decode::read_long;
@@ -17,7 +19,7 @@ pub(crate) use encode::put_long;
 /// The most digits of a decimal that is shown as one. They fit an `i128`.
 const DECIMAL_DIGITS_MAX: u64 = 38;
 
-/// The size of a full name in bytes. Each type of a namespace has a copy of that.
+/// The size of a full name in bytes. Each use of a name copies its namespace.
 const NAME_BYTES_MAX: usize = 1_024;
 
 /// An index into [`AvroSchema::types`].
@@ -134,6 +136,7 @@ impl AvroSchema {
 struct Parser {
     types: Vec<Type>,
     names: BTreeMap<String, TypeId>,
+    names_len: usize,
     /// The first type of the current text. It may define a name of an earlier text again.
     first: TypeId,
 }
@@ -240,6 +243,11 @@ impl Parser {
         check_name(full.rsplit('.').next().unwrap_or_default())?;
         if full.len() > NAME_BYTES_MAX {
             return Err(format!("a name has more than {NAME_BYTES_MAX} bytes"));
+        }
+        // Each type has copies of its namespace.
+        self.names_len += 4 * full.len();
+        if self.names_len > SCHEMA_MEMORY_MAX {
+            return Err(too_many_declarations());
         }
         if self.names.insert(full.clone(), self.types.len()) >= Some(self.first) {
             return Err(format!("the type {full} is defined twice"));

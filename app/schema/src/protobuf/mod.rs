@@ -9,6 +9,8 @@ mod print;
 mod record;
 mod size;
 
+pub(crate) use size::memory_of;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -19,7 +21,7 @@ use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
 use crate::definition::Dependencies;
-use crate::limits::{PROTOBUF_SCHEMA_MEMORY_MAX, SCHEMA_BYTES_MAX};
+use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_MEMORY_MAX};
 
 pub(crate) use record::decode_message;
 
@@ -125,7 +127,7 @@ impl Sources {
             }
             Err(error) => {
                 // Only this form has the line and the column.
-                let mut why = format!("{error:?}");
+                let mut why = format!("{error:?}").trim_matches('"').to_owned();
                 why.truncate(why.floor_char_boundary(1_000));
                 Err(why)
             }
@@ -158,12 +160,10 @@ impl FileResolver for Resolver {
             .cloned()
             .or_else(|| imports::text_of(name));
         let text = text.ok_or_else(|| protox::Error::file_not_found(name))?;
-        let memory = self.memory.get() + size::memory_of(&text).map_err(protox::Error::new)?;
+        let memory = self.memory.get() + memory_of(&text).map_err(protox::Error::new)?;
         self.memory.set(memory);
-        if memory > PROTOBUF_SCHEMA_MEMORY_MAX {
-            let why =
-                "with its imports, it has too many declarations for the length of their names";
-            return Err(protox::Error::new(why));
+        if memory > SCHEMA_MEMORY_MAX {
+            return Err(protox::Error::new(crate::schema::too_many_declarations()));
         }
         let file = File::from_source(name, &text)?;
         if name == ROOT && text.len() <= LOCATED_BYTES_MAX {

@@ -14,7 +14,7 @@ use serde_json::ser::Formatter;
 
 use super::ProtobufSchema;
 use crate::avro::{put_long, read_long};
-use crate::limits::{PROTOBUF_MEMORY_MAX, RECORD_DEPTH_MAX};
+use crate::limits::{RECORD_DEPTH_MAX, RECORD_MEMORY_MAX};
 use crate::schema::{too_deep, too_large};
 use crate::work::brief;
 
@@ -151,10 +151,9 @@ pub(crate) fn decode_message(
     bytes: &[u8],
 ) -> Result<DynamicMessage, String> {
     // No record of this size can exceed either limit.
-    if bytes.len() > 2 * RECORD_DEPTH_MAX && memory_of(&descriptor, bytes, 0)? > PROTOBUF_MEMORY_MAX
-    {
+    if bytes.len() > 2 * RECORD_DEPTH_MAX && memory_of(&descriptor, bytes, 0)? > RECORD_MEMORY_MAX {
         return Err(format!(
-            "it has too many values to decode in {PROTOBUF_MEMORY_MAX} bytes"
+            "it has too many values to decode in {RECORD_MEMORY_MAX} bytes"
         ));
     }
     DynamicMessage::decode(descriptor, bytes).map_err(|error| brief(&error))
@@ -170,7 +169,7 @@ fn memory_of(message: &MessageDescriptor, mut bytes: &[u8], depth: usize) -> Res
         return Ok(MESSAGE_BYTES + worst(bytes));
     }
     let mut total = MESSAGE_BYTES;
-    while total <= PROTOBUF_MEMORY_MAX
+    while total <= RECORD_MEMORY_MAX
         && let Ok((number, wire_type)) = decode_key(&mut bytes)
     {
         let len = match wire_type {

@@ -9,7 +9,7 @@ const DECLARATION_BYTES: usize = 512;
 ///
 /// # Errors
 /// The text is nested too deeply.
-pub(super) fn memory_of(text: &str) -> Result<usize, String> {
+pub(crate) fn memory_of(text: &str) -> Result<usize, String> {
     let (mut rest, mut depth, mut dots) = (text.as_bytes(), 0_usize, 0);
     let (mut count, mut name_len, mut name_len_max, mut depth_max) = (0, 0, 0, 0);
     while let Some(byte) = rest.split_off_first() {
