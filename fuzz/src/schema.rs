@@ -21,8 +21,12 @@ pub const DECODERS: &[Decoder] = &[
 struct Registry(Vec<u8>);
 
 impl Lookup for Registry {
-    fn get(&mut self, _: &str) -> Result<Vec<u8>, LookupError> {
-        Ok(self.0.clone())
+    fn get(&mut self, path: &str) -> Result<Vec<u8>, LookupError> {
+        Ok(if path.starts_with("/usable") {
+            b"true".into()
+        } else {
+            self.0.clone()
+        })
     }
 
     fn last_message(&mut self, _: &str, _: i64) -> Result<Option<(i64, Vec<u8>)>, LookupError> {
@@ -68,7 +72,7 @@ fn decode(registry: &mut Registry, name: &[u8], value: &[u8]) -> bool {
         value,
     };
     let Ok(highwater_schema::Decoded::Json { text, .. }) =
-        Records::default().value(registry, message)
+        Records::new(None).value(registry, message)
     else {
         return false;
     };

@@ -147,3 +147,40 @@ def test_the_registry_only_reads_while_another_one_has_a_member(launcher):
         equal(json.loads(node.ok(f"/schemas/ids/{first}")["schema"]), json.loads(avro("a")["schema"]), "the schema")
         equal(connection.call("LeaveGroup", 2, {key: member[key] for key in ("GroupId", "MemberId")})["ErrorCode"], 0, "LeaveGroup")
     assert node.register("new", avro("new")) > first
+
+
+def test_a_mirrored_record_is_not_decoded_by_the_id_of_another_registry(launcher):
+    (source,), (node,) = start(launcher), start(launcher)
+    equal((source.register("rows-value", avro("theirs")), node.register("own-value", avro("ours"))), (1, 1), "the ids")
+    for one, topic in (source, "rows"), (node, "own"):
+        one.cli("topic", "create", topic, "-p", 1)
+    node.cli("map", "set", "plant/#", "rows")
+    record = [{"key": "plant/a", "value": b"\0\0\0\0\1\x02x"}]
+    produce(source.bootstrap, "rows", record)
+    produce(node.bootstrap, "own", record)
+    node.cli("link", "add", "far", "--from", source.bootstrap, "--topics", "rows")
+    eventually(lambda: "rows" in node.cli("topic", "list").split() and node.rows("history", "--topic", "rows"), "the mirror", 120)
+
+    def decoded(topic):
+        (row,) = node.rows("consume", topic, "--offset", "start", "--exit", "--decode")
+        with node.open(f"/api/records?topic={topic}&filter=ours") as response:
+            return row.get("value_error") or row["value"], len(json.load(response)["records"]), node.rows("history", "--topic", topic)[0]
+
+    equal(decoded("own")[:2], ({"ours": "x"}, 1), "a local record")
+    for shown in decoded("rows"), node.rows("history", "plant/#"), node.rows("sub", "plant/#", "--since", "1h", "--until", "now", "--decode"):
+        assert "mirrors this topic" in str(shown) and "ours" not in str(shown), shown
+    equal(decoded("rows")[1], 0, "the records that a search finds")
+    node.register("rows-value", avro("ours"))
+    equal(decoded("rows")[:2], ({"ours": "x"}, 1), "a record whose subject has its id")
+
+
+def test_the_topic_is_deleted_only_after_its_policy_is_changed(launcher):
+    (node,) = start(launcher)
+    first = node.register("rows-value", avro("a"))
+    with Connection(node.bootstrap, 60) as connection:
+        (refused,) = connection.call("DeleteTopics", 5, {"TopicNames": ["_schemas"], "TimeoutMs": 10_000})["Responses"]
+    assert refused["ErrorCode"] and "cleanup.policy" in refused["ErrorMessage"], refused
+    assert node.register("other", avro("b")) > first
+    node.cli("topic", "alter", "_schemas", "-c", "cleanup.policy=delete", "--yes")
+    node.cli("topic", "delete", "_schemas", "--yes")
+    equal(node.ok("/subjects"), [], "the subjects")

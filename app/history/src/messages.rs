@@ -52,17 +52,18 @@ impl Reader<'_> {
             .into());
         }
         client.discover()?;
-        let (mut decoder, mut lookup) = (Decoder::default(), ClientLookup(client.sibling()));
+        let mut decoder = Decoder::new(match &query.source {
+            HistorySource::Kafka { topic, .. } => Some(topic),
+            HistorySource::Mqtt(_) => None,
+        });
+        let mut lookup = ClientLookup(client.sibling());
         // A device that is born again within the range may change its aliases.
         let widened = with_births(&query).filter(|widened| {
             client
                 .plan_history(widened)
                 .map_or(true, |plan| plan.is_ok())
         });
-        let (finder, is_mqtt) = (
-            Finder::new(&search),
-            matches!(query.source, HistorySource::Mqtt(_)),
-        );
+        let finder = Finder::new(&search);
         let has = |bytes: &[u8]| finder.find(bytes).is_some();
         let has_decoded = |decoded: &Decoded| matches!(decoded, Decoded::Json { text, .. } if has(text.as_bytes()));
         stream::read(
@@ -85,13 +86,9 @@ impl Reader<'_> {
                 let value = decoder
                     .value(&mut lookup, message)
                     .map_err(HistoryError::Lookup)?;
-                let key = if is_mqtt {
-                    Decoded::Plain
-                } else {
-                    decoder
-                        .key(&mut lookup, name)
-                        .map_err(HistoryError::Lookup)?
-                };
+                let key = decoder
+                    .key(&mut lookup, name)
+                    .map_err(HistoryError::Lookup)?;
                 let is_wanted = (widened.is_none() || selects(&query.source, name))
                     && (search.is_empty()
                         || has(name)

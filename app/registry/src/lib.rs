@@ -12,6 +12,7 @@
 
 mod api;
 mod error;
+mod mirrors;
 mod record;
 mod registry;
 mod rights;

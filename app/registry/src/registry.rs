@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_channel::{mpsc, oneshot};
 use futures_util::StreamExt;
 use highwater_broker::Security;
+use highwater_metadata::MetadataState;
 use highwater_metadata::acl::Identity;
 use highwater_protocol_admin::CallRegistry;
 use highwater_protocol_peer::PeerRejection;
@@ -18,7 +19,7 @@ use crate::error::Error;
 use crate::rights::AclRights;
 use crate::service::Service;
 use crate::state::State;
-use crate::{api, error_body};
+use crate::{api, error_body, mirrors};
 
 /// The changes that a listener allows a client, whatever the ACLs say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,36 +129,20 @@ impl Registry {
 
 /// The schemas at one moment, for a decoder that must not wait. It has no birth messages.
 pub struct Snapshot {
-    state: Arc<State>,
+    pub(crate) state: Arc<State>,
     /// Why the state may be old.
-    failure: Option<Error>,
-    security: Arc<Security>,
-    who: Identity,
-}
-
-impl Snapshot {
-    pub(crate) fn new(
-        state: Arc<State>,
-        failure: Option<Error>,
-        security: Arc<Security>,
-        who: Identity,
-    ) -> Self {
-        Self {
-            state,
-            failure,
-            security,
-            who,
-        }
-    }
+    pub(crate) failure: Option<Error>,
+    pub(crate) metadata: Arc<MetadataState>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) who: Identity,
 }
 
 impl Lookup for Snapshot {
     fn get(&mut self, path: &str) -> Result<Vec<u8>, LookupError> {
         let rights = AclRights::new(&self.security, &self.who);
-        match (
-            api::handle(&self.state, &rights, ("GET", path), &[]),
-            &self.failure,
-        ) {
+        let reply = mirrors::check(&self.metadata, &self.state, path)
+            .unwrap_or_else(|| api::handle(&self.state, &rights, ("GET", path), &[]));
+        match (reply, &self.failure) {
             (Ok(reply), _) => Ok(reply.body),
             (Err(_), Some(failure)) => Err(LookupError::Unavailable(failure.message.clone())),
             (Err(error), None) => Err(LookupError::Unusable(error.message)),

@@ -17,7 +17,7 @@ use crate::api::{self, Change, Reply};
 use crate::error::{Code, Result};
 use crate::rights::AclRights;
 use crate::topic::{Topic, outcome_unknown, unavailable};
-use crate::{Request, Response, Snapshot};
+use crate::{Request, Response, Snapshot, mirrors};
 
 /// How long a request is retried, as during a failover. Clients give up after 30 seconds or more.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -70,12 +70,13 @@ impl Service {
     /// A snapshot that has all schemas of the records that were committed before this call, if possible.
     pub(crate) async fn snapshot(&self, who: Identity) -> Snapshot {
         let failure = self.topic.catch_up(false).await.err();
-        Snapshot::new(
-            self.topic.state(),
+        Snapshot {
+            state: self.topic.state(),
             failure,
-            Arc::clone(self.server.security()),
+            metadata: self.server.broker().metadata().state(),
+            security: Arc::clone(self.server.security()),
             who,
-        )
+        }
     }
 
     async fn attempt(&self, request: &Request, turn: &mut Option<Permit>) -> Result<Response> {
@@ -135,7 +136,11 @@ impl Service {
         } = &request.call;
         let caught_up = self.topic.catch_up(method == "POST").await;
         let rights = AclRights::new(self.server.security(), &request.who);
-        let handle = || api::handle(&self.topic.state(), &rights, (method, target), body);
+        let (metadata, state) = (self.server.broker().metadata().state(), self.topic.state());
+        let handle = || {
+            mirrors::check(&metadata, &state, target)
+                .unwrap_or_else(|| api::handle(&state, &rights, (method, target), body))
+        };
         match caught_up {
             Ok(()) => handle(),
             Err(error) if method == "GET" => {

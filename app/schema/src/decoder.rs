@@ -1,13 +1,14 @@
 //! Decodes the keys and values that say which schema they have: by a schema id, or by a Sparkplug name.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use crate::encoder::MAGIC;
-use crate::limits::CLOSURE_BYTES_MAX;
+use crate::limits::SCHEMA_MEMORY_MAX;
 use crate::sparkplug::{Births, Name};
 use crate::{Lookup, LookupError, Schema, lookup};
 
-/// What a cached result counts for, besides the text of its schema.
+/// What a cached result counts for, besides its schema.
 const ENTRY_BYTES: usize = 256;
 
 /// The header in which newer serializers put the GUID of the value's schema.
@@ -45,15 +46,29 @@ pub struct Message<'a> {
 }
 
 /// Decodes the records of one reader, in their order. It caches schemas and birth messages.
-#[derive(Default)]
 pub struct Decoder {
+    topic: Option<String>,
     schemas: BTreeMap<u32, Result<Schema, String>>,
-    /// The size of `schemas`, by their texts.
+    /// By id and topic or MQTT name: why the id may be another registry's. `None` if no id can be.
+    foreign: Option<BTreeMap<(u32, String), Option<String>>>,
+    /// The estimated memory of both.
     len: usize,
     births: Births,
 }
 
 impl Decoder {
+    /// A decoder for the records of the Kafka `topic`, or else for MQTT messages, which have no keys.
+    #[must_use]
+    pub fn new(topic: Option<&str>) -> Self {
+        Self {
+            topic: topic.map(str::to_owned),
+            schemas: BTreeMap::new(),
+            foreign: Some(BTreeMap::new()),
+            len: 0,
+            births: Births::default(),
+        }
+    }
+
     /// Whether a header with this key names the schema of the value.
     #[must_use]
     pub fn is_guid_header(key: &[u8]) -> bool {
@@ -81,7 +96,7 @@ impl Decoder {
         }
         // An empty payload deletes a retained message.
         let Some(name) = Name::parse(message.name).filter(|_| !message.value.is_empty()) else {
-            return self.key(lookup, message.value);
+            return self.by_id(lookup, message.name, message.value);
         };
         match self.births.decode(lookup, name, message) {
             Ok(text) => Ok(Decoded::Json {
@@ -101,11 +116,34 @@ impl Decoder {
     /// # Errors
     /// Why the registry cannot provide the schema now.
     pub fn key(&mut self, lookup: &mut dyn Lookup, bytes: &[u8]) -> Result<Decoded, String> {
+        match self.topic {
+            Some(_) => self.by_id(lookup, &[], bytes),
+            None => Ok(Decoded::Plain),
+        }
+    }
+
+    fn by_id(
+        &mut self,
+        lookup: &mut dyn Lookup,
+        name: &[u8],
+        bytes: &[u8],
+    ) -> Result<Decoded, String> {
         let Some((id, body)) = schema_id(bytes) else {
             return Ok(Decoded::Plain);
         };
+        if self.len > 2 * SCHEMA_MEMORY_MAX {
+            self.schemas.clear();
+            self.refresh();
+        }
+        if let Some(why) = self.why_foreign(lookup, id, name)? {
+            return Ok(Decoded::Failed(format!("schema {id} is not used: {why}")));
+        }
         if !self.schemas.contains_key(&id) {
-            self.load(lookup, id)?;
+            let definition = lookup::get(lookup, &format!("/schemas/ids/{id}"));
+            let schema =
+                usable(definition.and_then(|definition| lookup::parse(lookup, &definition)))?;
+            self.len += ENTRY_BYTES + schema.as_ref().map_or(0, |schema| schema.memory);
+            self.schemas.insert(id, schema);
         }
         Ok(match &self.schemas[&id] {
             Ok(schema) => match schema.decode(body) {
@@ -120,12 +158,13 @@ impl Decoder {
         })
     }
 
-    /// Makes the decoder ask again for the schemas that were missing or denied. A reader that waits
-    /// for new records calls it, because a link may bring a schema after its first record.
-    pub fn forget_failures(&mut self) {
-        let count = self.schemas.len();
+    /// Makes the decoder ask again for missing or denied schemas, and about mirrored topics. A reader
+    /// that waits for new records calls it, because a link may bring a topic, or a schema after its record.
+    pub fn refresh(&mut self) {
         self.schemas.retain(|_, schema| schema.is_ok());
-        self.len -= (count - self.schemas.len()) * ENTRY_BYTES;
+        self.foreign = Some(BTreeMap::new());
+        let kept = self.schemas.values().flatten();
+        self.len = kept.map(|schema| ENTRY_BYTES + schema.memory).sum();
     }
 
     /// Forgets the birth messages after `time_ms`. A reader that skips records passes them newest first,
@@ -134,20 +173,41 @@ impl Decoder {
         self.births.rewind_to(time_ms);
     }
 
-    fn load(&mut self, lookup: &mut dyn Lookup, id: u32) -> Result<(), String> {
-        let definition = lookup::get(lookup, &format!("/schemas/ids/{id}"));
-        let schema = match definition.and_then(|definition| lookup::parse(lookup, &definition)) {
-            Ok(schema) => Ok(schema),
-            Err(LookupError::Unusable(why)) => Err(why),
-            Err(LookupError::Unavailable(why)) => return Err(why),
+    /// Why `id` may mean another schema in the topic, or in the MQTT topic `name`.
+    fn why_foreign(
+        &mut self,
+        lookup: &mut dyn Lookup,
+        id: u32,
+        name: &[u8],
+    ) -> Result<Option<String>, String> {
+        let Some(known) = &mut self.foreign else {
+            return Ok(None);
         };
-        let len = ENTRY_BYTES + schema.as_ref().map_or(0, Schema::source_len);
-        if self.len + len > CLOSURE_BYTES_MAX {
-            (self.schemas, self.len) = (BTreeMap::new(), 0);
+        let (kind, place) = match &self.topic {
+            Some(topic) => ("topic", topic.clone()),
+            None => ("name", String::from_utf8_lossy(name).into_owned()),
+        };
+        let entry = match known.entry((id, place)) {
+            Entry::Occupied(entry) => return Ok(entry.get().clone()),
+            Entry::Vacant(entry) => entry,
+        };
+        let path = format!("/usable?id={id}&{kind}={}", lookup::escape(&entry.key().1));
+        let is_usable_everywhere = usable(lookup::get(lookup, &path))?;
+        if is_usable_everywhere == Ok(true) {
+            self.foreign = None;
+            return Ok(None);
         }
-        self.len += len;
-        self.schemas.insert(id, schema);
-        Ok(())
+        self.len += ENTRY_BYTES + entry.key().1.len();
+        Ok(entry.insert(is_usable_everywhere.err()).clone())
+    }
+}
+
+/// Separates an outage, the outer error, from a result that may be cached.
+fn usable<T>(result: Result<T, LookupError>) -> Result<Result<T, String>, String> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(LookupError::Unusable(why)) => Ok(Err(why)),
+        Err(LookupError::Unavailable(why)) => Err(why),
     }
 }
 

@@ -98,6 +98,8 @@ fn a_schema_beyond_a_limit_is_refused_with_the_reason() {
     for (format, text, why) in [
         (Avro, " ".repeat(2 << 20), "more than 1048576 bytes"),
         (Avro, nested("[", "]"), "recursion limit"),
+        (Avro, format!("[{}0]", "0,".repeat(99_999)), "too many"),
+        (Json, format!("[{}0]", "{},".repeat(20_000)), "too many"),
         (
             Json,
             r#"{"$ref":"http://example.com/a"}"#.to_owned(),
@@ -257,7 +259,7 @@ fn a_sparkplug_metric_has_the_name_and_the_sign_of_its_last_birth() {
             Ok((name == "spBv1.0/g/DBIRTH/n/d").then(|| (0, birth(b'a'))))
         }
     }
-    let (mut decoder, data) = (Decoder::default(), b"\x12\x06\x10\x07\x50\xfc\xff\x03");
+    let (mut decoder, data) = (Decoder::new(None), b"\x12\x06\x10\x07\x50\xfc\xff\x03");
     for (name, value, expected) in [
         (
             "spBv1.0/g/DDATA/n/d",

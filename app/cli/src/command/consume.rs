@@ -158,9 +158,12 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
         report_open_transactions(&mut reader, args.topic.name(), &wanted)?;
     }
     let client = reader.client.sibling();
-    let decoding = args
-        .decode
-        .then(|| Decoding::new(Box::new(move || Ok(client.sibling()))));
+    let decoding = args.decode.then(|| {
+        Decoding::new(
+            Some(args.topic.name()),
+            Box::new(move || Ok(client.sibling())),
+        )
+    });
     let sink = Sink::new(args.output, format, args.topic.name(), decoding);
     let count = args.count.and_then(|count| usize::try_from(count).ok());
     let count = count.unwrap_or(usize::MAX);

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use super::failure::Failure;
 use super::output;
 
-/// After this time, a schema that was missing is looked up again.
+/// After this time, the decoder is refreshed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Opens a connection to a Kafka listener.
@@ -27,9 +27,9 @@ pub(super) struct Decoding {
 }
 
 impl Decoding {
-    pub(super) fn new(connect: Connect) -> Self {
+    pub(super) fn new(topic: Option<&str>, connect: Connect) -> Self {
         Self {
-            decoder: Decoder::default(),
+            decoder: Decoder::new(topic),
             lookup: LazyLookup {
                 connect,
                 connected: None,
@@ -43,6 +43,10 @@ impl Decoding {
     /// # Errors
     /// If the registry is unavailable. The record must not be printed or acknowledged then.
     pub(super) fn value(&mut self, message: Message<'_>) -> io::Result<Decoded> {
+        if self.retried_at.elapsed() >= RETRY_INTERVAL {
+            self.decoder.refresh();
+            self.retried_at = Instant::now();
+        }
         let decoded = self.decoder.value(&mut self.lookup, message);
         self.report(decoded)
     }
@@ -54,15 +58,11 @@ impl Decoding {
     }
 
     fn report(&mut self, decoded: Result<Decoded, String>) -> io::Result<Decoded> {
-        if let Ok(Decoded::Failed(why)) = &decoded {
-            if *why != self.noted {
-                output::note(&format!("Not decoded, and shown as bytes: {why}"));
-                why.clone_into(&mut self.noted);
-            }
-            if self.retried_at.elapsed() >= RETRY_INTERVAL {
-                self.decoder.forget_failures();
-                self.retried_at = Instant::now();
-            }
+        if let Ok(Decoded::Failed(why)) = &decoded
+            && *why != self.noted
+        {
+            output::note(&format!("Not decoded, and shown as bytes: {why}"));
+            why.clone_into(&mut self.noted);
         }
         decoded.map_err(|why| io::Error::other(Failure::failed(format!("cannot decode: {why}"))))
     }

@@ -142,9 +142,10 @@ pub fn run(mut args: SubscribeArgs) -> Result<(), Failure> {
             .for_kafka(&address, login.clone(), args.bootstrap.clone())
     });
     let decoding = kafka.transpose()?.map(|(address, login)| {
-        Decoding::new(Box::new(move || {
-            Ok(Client::connect(&address.list(), &login)?)
-        }))
+        Decoding::new(
+            None,
+            Box::new(move || Ok(Client::connect(&address.list(), &login)?)),
+        )
     });
     let mut subscriber = Subscriber {
         args: &args,

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use highwater_history::ClientLookup;
 use highwater_metadata::acl::Identity;
 use highwater_registry::Snapshot;
+use highwater_schema::limits::{RECORD_MEMORY_MAX, json_memory};
 use highwater_schema::{Decoded, Decoder, Encoder, LookupError, Message};
 use highwater_server::browser::{BytesView, DecodedSearch, DecodedView, RecordView};
 use serde::{Deserialize, Serialize};
@@ -74,11 +75,12 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Responds with `body`, in which all that names a schema is decoded.
+/// Responds with `body`, in which all that names a schema is decoded. See [`Decoder::new`] for `topic`.
 pub(super) async fn respond(
     state: &AppState,
     who: Identity,
     mut body: impl Decodable,
+    topic: Option<String>,
     is_full: bool,
     mut read_whole: ReadWhole,
 ) -> Result<Response, ApiError> {
@@ -88,6 +90,7 @@ pub(super) async fn respond(
     let work = move |client| {
         decode_all(
             body.items(),
+            Decoder::new(topic.as_deref()),
             ClientLookup(client),
             if is_full { usize::MAX } else { SHOWN_BYTES },
             &mut read_whole,
@@ -99,11 +102,12 @@ pub(super) async fn respond(
 
 fn decode_all(
     mut items: Vec<Item<'_>>,
+    mut decoder: Decoder,
     mut lookup: ClientLookup,
     shown_bytes: usize,
     read_whole: &mut ReadWhole,
 ) {
-    let (mut decoder, mut outage) = (Decoder::default(), None);
+    let mut outage = None;
     // After one lookup has timed out, the others are not tried.
     let mut attempt = |decode: &mut dyn FnMut() -> Result<Decoded, String>| {
         let result = outage.clone().map_or_else(decode, Err);
@@ -184,11 +188,12 @@ fn start_of(view: &BytesView) -> Vec<u8> {
 /// The request may `wait` for records.
 pub(super) fn search(
     mut schemas: Snapshot,
+    topic: &str,
     text: String,
     wait: Duration,
     failure: Rc<Cell<Option<ApiError>>>,
 ) -> DecodedSearch {
-    let (mut decoder, began) = (Decoder::default(), Instant::now());
+    let (mut decoder, began) = (Decoder::new(Some(topic)), Instant::now());
     Box::new(move |name, value| {
         if !Decoder::may_decode(name, value) && !Decoder::may_decode(&[], name) {
             return false;
@@ -245,6 +250,9 @@ impl Document {
                 self.message.as_deref(),
             );
             let encoded = encoder.and_then(|encoder| {
+                if json_memory(self.json.get()) > RECORD_MEMORY_MAX {
+                    return Err(LookupError::Unusable("it has too many values".to_owned()));
+                }
                 encoder
                     .encode(self.json.get().as_bytes())
                     .map_err(LookupError::Unusable)

@@ -136,7 +136,7 @@ async fn tree(
     let reader = who.clone();
     let call = (state.engine)
         .call(move |engine| async move { engine.browser.tree(&reader, path, after, limit).await });
-    decoding::respond(&state, who, call.await??, false, Box::new(|_| None)).await
+    decoding::respond(&state, who, call.await??, None, false, Box::new(|_| None)).await
 }
 
 impl Decodable for TreeView {
@@ -174,7 +174,7 @@ async fn history(
         view: call.await??,
         name,
     };
-    decoding::respond(&state, who, history, false, Box::new(|_| None)).await
+    decoding::respond(&state, who, history, None, false, Box::new(|_| None)).await
 }
 
 /// The newest messages of the topic `name`.

@@ -99,7 +99,7 @@ async fn read(
         is_full: it.full.unwrap_or(false),
     };
     let (is_full, read_whole) = (query.is_full, whole_values(&state, &who, &query.topic));
-    let reader = who.clone();
+    let (reader, topic) = (who.clone(), query.topic.clone());
     let call = state.engine.call(|engine| async move {
         let (mut search, failure) = (None, Rc::default());
         if !query.filter.is_empty()
@@ -107,6 +107,7 @@ async fn read(
         {
             search = Some(decoding::search(
                 schemas,
+                &query.topic,
                 query.filter.clone(),
                 query.wait,
                 Rc::clone(&failure),
@@ -118,7 +119,7 @@ async fn read(
             .await?;
         failure.take().map_or(Ok(page), Err)
     });
-    decoding::respond(&state, who, call.await??, is_full, read_whole).await
+    decoding::respond(&state, who, call.await??, Some(topic), is_full, read_whole).await
 }
 
 impl Decodable for RecordPage {

@@ -48,7 +48,7 @@ pub(crate) struct Change {
 }
 
 impl Reply {
-    fn of(body: impl Serialize) -> Self {
+    pub(crate) fn of(body: impl Serialize) -> Self {
         Self {
             body: serde_json::to_vec(&body).expect("its keys are strings"),
             change: None,
