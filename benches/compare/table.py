@@ -241,13 +241,6 @@ def runs_of(result, rows, figure=None):
     return sorted({step["run"] for step in steps_of(result, rows, figure)}, key=int)
 
 
-def origin(result, rows):
-    """Names the runs that measured `rows`, and their highest steal time."""
-    steal = [step["steal_percent"] for step in steps_of(result, rows) if "steal_percent" in step]
-    runs = ", ".join(runs_of(result, rows))
-    return (f"run {runs}" if runs else "not measured yet") + (f", {max(steal)} % steal" if steal else "")
-
-
 def run_of(result, row, figure=None):
     return ", ".join(runs_of(result, [row], figure)) or "-"
 

@@ -6,7 +6,7 @@ import fleet_goals
 import goals
 import journal_limits
 import machine
-from table import both, cell, cells, comparison, mqtt_publish_table, number, origin, render, run_of, run_table, runs_of, values
+from table import both, cell, cells, comparison, mqtt_publish_table, number, render, run_of, run_table, runs_of, values
 
 # the first row of a table -> what the table measures
 WORKLOADS = {
@@ -29,19 +29,47 @@ WORKLOADS = {
     "tls_produce": "Producers write over TLS 1.3, and then one consumer reads the records.",
 }
 
-# Figures that results.json does not have. Update them by hand.
-SEPARATE_RESULTS = """\
-These figures are not part of the [runs](#runs), and are from earlier commits. The machine has two cores of an AMD EPYC, and ext4 on a virtual disk.
+SCALE_LINES = [
+    goals.Line("catch_up", "mb_s", "a follower that is 5.4 GB behind catches up", "MB/s"),
+    goals.Line("scale_10000", "anon_mib", "10,000 partitions on three brokers: memory of one, without mapped files", "MiB"),
+    goals.Line("scale_10000", "failover_s", "the same: controller killed, until all partitions have leaders", "s"),
+    goals.Line("compaction", "broker_cpu_s", "compaction of 1 GB with 1 million keys: CPU", "s"),
+    goals.Line("compaction", "extra_anon_mib", "the same: additional memory", "MiB"),
+]
 
-| load | Highwater | `python3 benches/compare --rows` |
-|---|---|---|
-| a follower that is 5.4 GB behind catches up | 226 MB/s | `catch_up` |
-| 10,000 partitions on three brokers: memory of each, without mapped files | 52.6 MiB | `scale` |
-| the same: controller killed, until all partitions have leaders | 0.76 s | `scale` |
-| compaction of 1 GB with 1 million keys: CPU; additional memory | 6.2 s; 35 MiB | `compaction` |
-| restart after `kill -9`, with 10 GiB in 1,000 partitions | 1.0 to 1.6 s | `restart --restart-mb 10737` |
+# The next two tables are shown only while results.json lacks their rows. Delete them once it has those.
+EARLIER_SCALE_RESULTS = """
+**Scale** (an earlier commit, on two cores of an AMD EPYC)
 
-**How long a partition is unavailable for writes after a fault of its leader** (`tests/run tests/ledgers/test_cluster.py -s --minutes 10 --seed 1`)
+|  | Highwater |
+|---|---|
+| a follower that is 5.4 GB behind catches up, MB/s | 226 |
+| 10,000 partitions on three brokers: memory of one, without mapped files, MiB | 52.6 |
+| the same: controller killed, until all partitions have leaders, s | 0.76 |
+| compaction of 1 GB with 1 million keys: CPU, s | 6.2 |
+| the same: additional memory, MiB | 35 |"""
+
+EARLIER_MEMORY_CARD_RESULTS = """
+| settings for memory cards, ten QoS 0 messages a second (an earlier commit) | GB a day |
+|---|---|
+| with these settings | 0.47 |
+| also with `lazytime` | 0.30 |
+| without `lazytime`, and every message is retained | 0.85 |"""
+
+# Other commands print the figures of the next three constants. Copy them here, with the commit and the machine.
+SHARE_RESULTS = """\
+Java's `KafkaShareConsumer` accepts a backlog of 100 B records in one partition (`benches/share-groups --warm-passes 44`; an earlier commit and Kafka 4.3.1, on two cores of a 2 GHz Xeon).
+By default, Highwater fsyncs the group's state and Kafka does not.
+
+| fsync of the group's state | members | records/s: Highwater | Kafka | CPU s per million: Highwater | Kafka |
+|---|---|---|---|---|---|
+| neither | 1 | 497,000 | 56,400 | 0.48 | 17.8 |
+| neither | 16 | 646,000 | 58,300 | 0.62 | 20.0 |
+| both | 1 | 325,000 | 50,900 | 0.89 | 20.6 |
+| both | 16 | 680,000 | 55,700 | 0.69 | 22.2 |"""
+
+FAILOVER_RESULTS = """
+**How long a partition is unavailable for writes after a fault of its leader** (`tests/run tests/ledgers/test_cluster.py -s --minutes 10 --seed 1`; an earlier commit, on two cores of an AMD EPYC)
 
 | fault | median | maximum | samples |
 |---|---|---|---|
@@ -56,12 +84,8 @@ These figures are not part of the [runs](#runs), and are from earlier commits. T
 In this test, clients refresh metadata every 500 ms and time out after 1.5 s, and brokers have `replica.lag.time.max.ms=2000`. With librdkafka's defaults, a producer
 waits up to a minute for a paused broker. With the broker's default, a one-way partition can delay acknowledgements for 10 s."""
 
-# Update these by hand too. Delete the memory cards once results.json has their rows of `device_writes`.
 FEATURE_RESULTS = """\
-These figures are not part of the [runs](#runs) either, and are from earlier commits. See the [method](../contributors/benchmarking.md#separate-benchmarks) for links and tiering.
-The CPU model is recorded only for links.
-
-**A [link](links.md) copies a backlog, beside MirrorMaker 2** (`benches/links --mb 1500 --tuned`, single runs on two cores of an AMD EPYC)
+**A [link](links.md) copies a backlog, beside MirrorMaker 2** (`benches/links --mb 1500 --tuned`; an earlier commit, on two cores of an AMD EPYC)
 
 | direction | round trip | MB/s: link | MirrorMaker | CPU s/GB: link | MirrorMaker | MiB: link | MirrorMaker |
 |---|--:|--:|--:|--:|--:|--:|--:|
@@ -70,9 +94,9 @@ The CPU model is recorded only for links.
 | push | 0 ms | 254 | 119 | 3.4 | 12.1 | 36 | 1360 |
 | push | 30 ms | 203 | 127 | 3.0 | 11.8 | 34 | 1256 |
 
-With its default batches and buffers, MirrorMaker copies 53 MB/s from Kafka and 22 MB/s to it at 30 ms. Its memory is that of its default heap limit of 2 GiB, and a smaller heap was not tried.
+Each row ran once. MirrorMaker has large batches and buffers, without which it is slower, and its default heap limit of 2 GiB.
 
-**A sequential cold read from [tiered storage](../operators/tiered-storage.md), beside a download of the same objects** (`benches/tiering`, two cores)
+**A sequential cold read from [tiered storage](../operators/tiered-storage.md), beside a download of the same objects** (`benches/tiering`; an earlier commit, on two cores)
 
 | data | network | cold read, MB/s of objects | `curl` | ratio |
 |---|---|---|---|---|
@@ -81,17 +105,9 @@ With its default batches and buffers, MirrorMaker copies 53 MB/s from Kafka and 
 | random bytes | loopback | 416 | 937 | 0.44 |
 | JSON logs | loopback | 47 | 417 | 0.11 |
 
-On loopback the CPU is the limit, at about 400 MB/s of records. Tiering raised the p99 of a producer at 20 MB/s from 14.2 to 17.0 ms.
+On loopback the CPU is the limit. Tiering raises the p99 of a producer at 20 MB/s from 14.2 to 17.0 ms.
 
-**The [import of Kafka's files](migration.md#import-kafkas-data)** converts 280 to 370 MB per CPU second (`benches/import`).
-
-**Flash wear with the [settings for memory cards](../operators/memory-cards.md)**, extrapolated from five minutes, and without the compressed copy of each full segment
-
-| ten QoS 0 messages of 150 bytes a second, on ext4 | written in a day |
-|---|---|
-| with these settings | 0.47 GB |
-| also with `lazytime` | 0.30 GB |
-| without `lazytime`, and every message is retained | 0.85 GB |"""
+**The [import of Kafka's files](migration.md#import-kafkas-data)** converts 280 to 370 MB per CPU second (`benches/import`; an earlier commit)."""
 
 CAUSES = """\
 - **Producing with default settings.** Only Highwater waits for the disk, and it writes small batches twice. Three brokers on one disk therefore write every byte six times.
@@ -99,16 +115,22 @@ CAUSES = """\
 - **The p99 at full speed.** The serving threads, [write-back](../adr/0031-writeback.md) and the load generator share the cores, and a preempted thread waits for milliseconds.
 - **Fetching.** Kafka uses `sendfile`. Highwater [reads and verifies](../adr/0030-streamed-fetch.md) what it sends, and encodes uncompressed records. With the Java consumer, the client's JVM sets the pace.
 - **Deleting a topic.** Commits stall when the virtual machine returns freed page cache to its host, also [without a broker](#limits-of-the-machine).
-- **Logins with passwords.** On a CPU without SHA instructions, such as the 2 GHz Xeon, hashing 10,000 passwords takes longer than `connection.authentication.timeout.ms`. The clients succeed after retries.
+- **Logins with passwords.** On a CPU without SHA instructions, hashing 10,000 passwords takes longer than `connection.authentication.timeout.ms`. The clients succeed after retries.
 - **Retained messages.** A filter with `+` seeks twice for each value of that level, and each match is read from the log.
 - **New subscriptions.** Most of the written bytes are zeros, with which the journal fills its new files as it grows. A lower `journal.bytes` writes fewer."""
 
 
+def title(result, heading, rows):
+    """A table's title. It names the runs that measured `rows`, unless the whole page is from one run."""
+    runs = runs_of(result, rows) if len(result["runs"]) > 1 else []
+    return f"**{heading}**" + (f" (run {', '.join(runs)})" if runs else "")
+
+
 def line_table(result, heading, lines, columns, compute):
-    """One table, of which `compute` returns the `columns` for a line and its two lists of values."""
+    """One table, of which `compute` returns the `columns` for a line and its two lists of values; none without measurements."""
     rows = [[", ".join(filter(None, [line.description, line.unit])), *compute(line, *both(result, line))] for line in lines if any(both(result, line))]
     workload = ["", WORKLOADS[lines[0].row]] if lines[0].row in WORKLOADS else []
-    return ["", f"**{heading}** ({origin(result, {line.row for line in lines})})", *workload, *render(["", *columns], rows)]
+    return ["", title(result, heading, {line.row for line in lines}), *workload, *render(["", *columns], rows)] if rows else []
 
 
 def kafka_tables(result, sections):
@@ -123,6 +145,11 @@ def feature_table(result, heading, lines, off):
 
 def highwater_table(result, heading, lines):
     return line_table(result, heading, lines, ["Highwater"], lambda _, ours, theirs: [cell(ours)])
+
+
+def mqtt_table(result, heading, row, workload):
+    rows = mqtt_publish_table(result, row)
+    return ["", title(result, heading, [f"{row}_1"]), "", workload, *rows] if rows else []
 
 
 def fleet_tables(result):
@@ -153,16 +180,28 @@ def lateness(result, row, percentile, subject):
                 f"at {percentile}."]
 
 
+def runs_section(result):
+    steal = max(step.get("steal_percent", 0) for step in result["steps"].values())
+    several = ["Each table names its run. Compare two values only if they are from the same run."] if len(result["runs"]) > 1 else []
+    return [
+        *several,
+        "Even the ratio between two brokers depends on the machine. For example, the latency at a fixed rate rises steeply once a broker is short of CPU time.",
+        f"In the rows that record it, the hypervisor withheld at most {steal} % of the CPU time (steal time).",
+        *run_table(result),
+        *(f"\nThe row `{failure['row']}` failed, so its results are incomplete." for failure in result["failures"]),
+    ]
+
+
 def page(result):
     logs_mb = result["runs"].get(run_of(result, "logs_zstd"), {}).get("logs_mb", "-")
     return [
         "# Benchmarks",
         "",
-        "This page compares Highwater with Apache Kafka, and for MQTT with mosquitto, NATS and RabbitMQ.",
+        "This page compares Highwater with Apache Kafka, and with other MQTT brokers.",
         "Every figure comes from a [small virtual machine](#runs) that the broker shares with its clients, so no real network is involved.",
         "To measure your own cluster, run `highwater bench`.",
         "",
-        "`python3 benches/compare --publish --rows default,more,fleet` measures these figures, with one broker unless a table says otherwise.",
+        "`python3 benches/compare --publish --rows default,more,fleet,catch_up,scale,compaction` measures all tables that name no command of their own. A table has one broker unless it says otherwise.",
         "See the [method](../contributors/benchmarking.md), [every measurement](benchmarks/results.json), and [why Highwater is slower](#why-highwater-is-slower) in some tables.",
         "",
         "## How to read the tables",
@@ -174,12 +213,10 @@ def page(result):
         "| CPU, s/GB | The seconds of CPU time that the broker uses for each gigabyte of values. The clients' CPU time is not included. |",
         "| sustained | A load of a minute or more. It includes writing the page cache back to the disk, and Highwater's background compression. |",
         "| burst | The same load for a few seconds, starting from an idle disk. Kafka's records can stay in memory for that long. |",
-        "| p50, p90, p99 | Percentiles of latency. A p99 of 5 ms means that 99 of 100 requests take at most 5 ms. |",
         "| acknowledgement | The time from sending a request to its response, while the producers send as fast as they can. |",
         "| end-to-end | The time from when a message is due to be sent until a consumer has it. |",
         "| written to the device, GB/GB | The gigabytes written to the disk for each gigabyte of values. The throughput limit of a cloud volume counts these. |",
         "| fetched, MB/GB | The megabytes that a consumer receives for each gigabyte of values. |",
-        "| run, steal | Which [run](#runs) measured the table, and the share of CPU time that the hypervisor withheld from the machine meanwhile. |",
         "",
         "## As installed",
         "Both brokers have their default settings, and the producers are idempotent and use `acks=all`. The brokers then do different work:",
@@ -198,18 +235,12 @@ def page(result):
         *kafka_tables(result, goals.SECTIONS),
         "",
         "## MQTT",
-        "The first table shows how fast a broker acknowledges publishes, with no subscriber. The brokers do different work. Highwater stores and fsyncs every message.",
-        "mosquitto discards a message that nobody subscribes to, and NATS stores only a sequence number. mosquitto also uses only one thread.",
-        "",
         "*In flight* is how many messages a publisher may send before it waits for a PUBACK. With more in flight, more messages share each fsync.",
-        "",
-        f"**QoS 1 messages of 100 B from 50 publishers** ({origin(result, ['mqtt_publish_1'])})",
-        *mqtt_publish_table(result),
-        "",
-        "In the second table, each publisher has a subscriber with a stored session. Both brokers fsync every message before its PUBACK.",
-        "",
-        f"**QoS 1 messages of 100 B, delivered to 50 stored sessions** ({origin(result, ['mqtt_deliver_1'])})",
-        *mqtt_publish_table(result, "mqtt_deliver"),
+        *mqtt_table(result, "QoS 1 messages of 100 B from 50 publishers", "mqtt_publish",
+                    "There is no subscriber, so the brokers do different work. Highwater stores and fsyncs every message. "
+                    "mosquitto discards it, and NATS stores only a sequence number. mosquitto also uses only one thread."),
+        *mqtt_table(result, "QoS 1 messages of 100 B, delivered to 50 stored sessions", "mqtt_deliver",
+                    "Each publisher has a subscriber with a stored session. Both brokers fsync every message before its PUBACK."),
         "",
         "## An MQTT fleet",
         "Each [load](../contributors/benchmarking.md#mqtt-fleet) ran once. Highwater fsyncs every message and session before it acknowledges them.",
@@ -217,7 +248,7 @@ def page(result):
         *fleet_tables(result),
         "",
         "## Deleting a large topic",
-        "This shows how much the deletion of a topic disturbs a producer that writes to another one. Three brokers share one disk, and each deletes 3 GiB.",
+        "Three brokers share one disk, and each deletes 3 GiB.",
         *highwater_table(result, "A producer on another topic", goals.DELETION_LINES),
         "",
         "## Further loads",
@@ -228,31 +259,34 @@ def page(result):
         "",
         "![Broker CPU against partitions, connections and record size](benchmarks/costs.svg)",
         "",
+        "## Share groups",
+        SHARE_RESULTS,
+        "",
         "## The cost of Highwater's defaults",
         *feature_table(result, "fsync on three nodes that share one machine and one disk", goals.CLUSTER_LINES, "`durability=replicated`"),
         *feature_table(result, "Replaying the journal after a crash under the keyed load", goals.RESTART_LINES, "`journal.bytes=0`"),
         *feature_table(result, "Compression of JSON logs that were sent with zstd", goals.FEATURE_LINES, "off"),
         "",
-        "## Flash wear",
-        "Writes to the block device, including those of ext4, extrapolated from several minutes.",
-        *highwater_table(result, "MQTT messages of 100 B; 150 B for memory cards", goals.DEVICE_LINES),
-        "",
         "## Failover and scale",
-        SEPARATE_RESULTS,
+        FAILOVER_RESULTS,
+        *(highwater_table(result, "Scale", SCALE_LINES) or [EARLIER_SCALE_RESULTS]),
         "",
         "## Links, tiering, import and memory cards",
         FEATURE_RESULTS,
+        *highwater_table(result, "Flash wear from MQTT messages", goals.DEVICE_LINES),
+        *([] if runs_of(result, ["memory_card_qos0"]) else [EARLIER_MEMORY_CARD_RESULTS]),
+        "",
+        "Flash wear counts the writes to the block device, including those of ext4, and is extrapolated from five minutes. The messages have 100 B.",
+        "With the [settings for memory cards](../operators/memory-cards.md) they have 150 B, and the compressed copy of each full segment is not included.",
         "",
         "## Why Highwater is slower",
         CAUSES,
         "",
         "## Limits of the machine",
-        f"These were measured without a broker ({origin(result, ['machine'])}).",
+        "",
+        title(result, "Measured without a broker", ["machine"]),
         *limits_table(result),
         "",
         "## Runs",
-        "Each table names the run that measured it. The speed of a virtual machine varies, so compare two values only if they are from the same run.",
-        "Even the ratio between two brokers depends on the machine. For example, the latency at a fixed rate rises steeply once a broker is short of CPU time.",
-        *run_table(result),
-        *(f"\nThe row `{failure['row']}` failed, so its results are incomplete." for failure in result["failures"]),
+        *runs_section(result),
     ]
