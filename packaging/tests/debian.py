@@ -88,6 +88,7 @@ def the_package_installs_serves_and_purges(base, work):
     machine.shell("dpkg -i /tmp/old.deb")
     equal(machine.shell(f"stat -c '%U %a' {DATA}"), "highwater 700\n")
     machine.shell("test -s /usr/share/man/man1/highwater-start.1.gz")
+    machine.shell("test -s /usr/share/doc/highwater/docs/operators/recovery.md")
     machine.shell("bash -c '. /usr/share/bash-completion/completions/highwater; complete -p highwater'")
     service = Service(machine, UNIT)
     machine.network.check_protocols("one")
@@ -151,7 +152,7 @@ def the_package_upgrades_and_rolls_back_under_a_running_service(base, work):
 
     def install(name):
         calls.write_text("")
-        # As in docs/operators/install.md.
+        # As in docs/operators/upgrades.md.
         machine.shell(f"apt-get install -y --allow-downgrades -o Dpkg::Options::=--force-confold /tmp/{name}.deb")
         equal(calls.read_text(), "--system daemon-reload\n")
         equal(machine.path(SETTINGS).read_text(), settings)
@@ -209,6 +210,7 @@ def the_tarball_installs_as_documented(base, work):
     page = (REPOSITORY / "docs/operators/install.md").read_text()
     section = re.search(r"^## Tarball\n(.*?)^## ", page, re.M | re.S)[1]
     machine.shell("".join(re.findall(r"^```sh\n(.*?)^```", section, re.M | re.S)))
+    machine.shell("test -s /usr/local/share/doc/highwater/docs/operators/recovery.md")
     # The unit's StateDirectory.
     machine.shell(f"install -d -o highwater -g highwater {DATA}")
     service = Service(machine, "/etc/systemd/system/highwater.service")
