@@ -24,6 +24,8 @@ pub(crate) enum Task {
     Groups,
     /// Takes the commands of `--down`.
     Commands,
+    /// On the controller: calls the other cluster regularly, also while there is nothing to push.
+    Reports,
 }
 
 /// Explains the lag of `partitions` by the other cluster's `quota`, unless they have another problem.
@@ -115,6 +117,9 @@ impl StatusBoard {
     pub(crate) fn count_copied(&self, record_count: u64, wire_bytes: u64) {
         let mut state = self.state.lock();
         state.record_count += record_count;
+        if record_count > 0 {
+            state.failures.remove(&Task::Reports);
+        }
         state.wire_bytes += wire_bytes;
     }
 

@@ -1,4 +1,5 @@
-//! Tells a Highwater to which the link pushes how the link is doing, and that it was removed.
+//! Calls the other cluster regularly, so that an idle link notices an outage. A Highwater is told how the
+//! link is doing, and that it was removed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +13,9 @@ use highwater_types::{Link, Site, SiteReport};
 use crate::Links;
 use crate::context::LinkContext;
 use crate::remote::{Remote, RemoteError, call_admin, new_client};
+use crate::status::Task;
 
 const INTERVAL: Duration = Duration::from_millis(Site::REPORT_INTERVAL_MS);
-/// How often another product is checked for having been replaced by a Highwater.
-const OTHER_PRODUCT_INTERVAL: Duration = Duration::from_secs(600);
 /// How long the removal of a link may take to reach the other cluster. Otherwise the site falls silent there.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -61,28 +61,33 @@ async fn report_removal(context: &LinkContext, link: &Link) -> Result<(), Client
 async fn report_regularly(links: &Links, context: &Arc<LinkContext>, last: &mut Option<Arc<Link>>) {
     let (runtime, metadata) = (context.runtime(), context.broker.metadata());
     let (mut remote, mut backoff) = (Remote::new(context), Backoff::OUTAGE);
+    let (mut has_failed, mut is_other_product) = (false, false);
     loop {
         if let Some(link) = context.link() {
-            *last = (!context.is_paused()).then_some(link);
+            *last = (!context.is_paused() && !is_other_product).then_some(link);
         }
         // The link's tasks need a moment to report their partitions.
         runtime.sleep(interval::SLOW_TICK).await;
         let link = context.link();
         let Some(link) = link.filter(|_| metadata.is_controller()) else {
             remote = Remote::new(context);
+            context.status.succeed(Task::Reports);
             continue;
         };
         let pause = match report(links, &remote, &link).await {
-            Ok(true) => {
-                backoff = Backoff::OUTAGE;
+            Ok(is_highwater) => {
+                context.status.succeed(Task::Reports);
+                (backoff, has_failed, is_other_product) = (Backoff::OUTAGE, false, !is_highwater);
+                last.take_if(|_| is_other_product);
                 INTERVAL - interval::SLOW_TICK
             }
-            Ok(false) => {
-                (remote, *last) = (Remote::new(context), None);
-                OTHER_PRODUCT_INTERVAL
+            Err(error) => {
+                // The first failure may be that of a connection to a broker that has restarted.
+                if std::mem::replace(&mut has_failed, true) {
+                    context.status.fail(Task::Reports, &error);
+                }
+                backoff.next_delay()
             }
-            // The task that sends the records shows such failures.
-            Err(_) => backoff.next_delay(),
         };
         let has_changed = || {
             context
