@@ -1,6 +1,8 @@
 //! The status of a link as `highwater link status` and the HTTP API show it. It has no secret.
 
-use highwater_protocol_admin::link_summary::{LinkSummary, LinkTotals};
+use std::collections::BTreeSet;
+
+use highwater_protocol_admin::link_summary::{LinkState, LinkSummary, LinkTotals};
 use highwater_protocol_admin::links::LinkStatus;
 use highwater_protocol_kafka::batch::Codec;
 use highwater_types::{LinkDefinition, LinkDirection};
@@ -108,6 +110,13 @@ impl<'a> LinkView<'a> {
         // The old and the new controller may both report a group.
         groups.sort_by_key(|view| (view.group, view.age_ms.unwrap_or(u64::MAX)));
         groups.dedup_by_key(|view| view.group);
+        let mut problems = problems(&summary);
+        problems.extend(unmatched(status, &summary).map(|pattern| ProblemView {
+            subject: format!("topic {pattern}"),
+            needs_operator: false,
+            rejected_offset: None,
+            message: "no such topic is copied. If it should exist, check its name",
+        }));
         Self {
             name: &definition.name,
             direction: if definition.is_push() { "push" } else { "pull" },
@@ -119,11 +128,30 @@ impl<'a> LinkView<'a> {
             partition_count: status.partition_count,
             totals: summary.totals,
             options: options(definition),
-            problems: problems(&summary),
+            problems,
             partitions: partitions.collect(),
             groups,
         }
     }
+}
+
+/// The names and patterns of a running link that select no topic, as after a typing error.
+fn unmatched<'a>(
+    status: &'a LinkStatus,
+    summary: &LinkSummary<'a>,
+) -> impl Iterator<Item = &'a str> {
+    let is_known = summary.state == LinkState::Running && !status.is_restricted;
+    let copied = BTreeSet::from_iter(summary.partitions.iter().map(|partition| &*partition.topic));
+    let with_problem = BTreeSet::from_iter(
+        summary
+            .problems
+            .iter()
+            .filter_map(|(subject, _)| subject.topic()),
+    );
+    status.definition.topics.including().filter(move |pattern| {
+        let is_missing = copied.is_empty() || !pattern.contains('*') && !copied.contains(pattern);
+        is_known && is_missing && !with_problem.contains(pattern)
+    })
 }
 
 fn problems<'a>(summary: &LinkSummary<'a>) -> Vec<ProblemView<'a>> {

@@ -83,7 +83,7 @@ export function linksPage() {
       text: apiMessage("`highwater link add --help` shows how to add one."),
     },
   });
-  const notices = rows?.map((row) => [problems(row), missingTopics(row)]);
+  const notices = rows?.map(problems);
   return { ...page, content: [...page.content, notices, rows && sitesCard(sites)] };
 }
 
@@ -106,19 +106,6 @@ function stateChip(row) {
     return status("No topics", "warn");
   const [text, tone] = STATES[row.state] ?? [];
   return status(text, tone, totalsCaveat(row));
-}
-
-function missingTopics(row) {
-  if (row.state !== "running" || totalsCaveat(row)) return null;
-  const copied = new Set(row.partitions.map(({ topic }) => topic));
-  const patterns = row.options.topics?.split(",") ?? [];
-  const missing = copied.size
-    ? patterns.filter((pattern) => !/[*!]/.test(pattern) && !copied.has(pattern))
-    : patterns;
-  return (
-    missing.length > 0 &&
-    notice("warn", h("b", `${row.name}: `), apiMessage(`no topic is copied for \`${missing}\`.`))
-  );
 }
 
 function problems({ name, is_healthy, problems: all }) {
