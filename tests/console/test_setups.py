@@ -142,3 +142,15 @@ def test_the_console_works_below_a_path_of_a_reverse_proxy(tab, starter, stack):
     tab.fill("value", "through the proxy")
     tab.activate(".publish [type=submit]")
     tab.sees("through the proxy", within=".payload")
+
+
+def test_the_client_of_a_deleted_session_learns_the_reason_on_any_broker(tab, starter):
+    own = Brokers.of_three(starter)
+    tab.connect(own.url(1))
+    for number, address in enumerate(own.ready["mqtt_brokers"]):
+        device = Raw(address)
+        assert device.connect(f"meter-{number}", clean=False, session_expiry=60) == 0
+        assert own.api("admin/sessions/delete", {"client_id": f"meter-{number}"}) == (200, {"existed": True})
+        assert device.closed_with() == 0x98
+        tab.go("/mqtt/session", client_id=f"meter-{number}")
+        tab.sees("an administrator has disconnected it, or deleted its session")

@@ -309,6 +309,13 @@ impl Frontend for MqttFrontend {
                 Ok(crate::store::revoked::handle(&this.ctx.security, request).await)
             },
         );
+        handlers.add(&self, async |this, _, request: peer::CloseConnection| {
+            this.registry.close(
+                &request.key,
+                highwater_protocol_mqtt::ReasonCode(request.reason),
+            );
+            Ok(())
+        });
         handlers.add(&self, async |this, from, peer::ReportServing(end)| {
             this.store
                 .serving

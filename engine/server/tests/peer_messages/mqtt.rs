@@ -187,6 +187,13 @@ pub(super) fn queued() -> Vec<Vec<Sample>> {
             },
             [true],
         ),
+        exchange(
+            CloseConnection {
+                key: SessionKey::new("c".into(), "u"),
+                reason: 0x98,
+            },
+            [()],
+        ),
         exchange(adopt, [SessionResponse::Fenced]),
         exchange(append, [AppendOutcome::Committed]),
     ]

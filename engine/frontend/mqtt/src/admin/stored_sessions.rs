@@ -8,6 +8,7 @@ use highwater_broker::access::Router;
 use highwater_metadata::state::SESSIONS_TOPIC;
 use highwater_protocol_admin::sites::{CommandBacklog, CountCommands};
 use highwater_protocol_admin::{self as admin, SessionDescription};
+use highwater_protocol_mqtt::ReasonCode;
 use highwater_protocol_peer::{Handlers, PeerRejection};
 use highwater_runtime::info;
 use highwater_types::{SessionInfo, SiteKey, TopicIdPartition};
@@ -190,7 +191,10 @@ impl MqttFrontend {
             return Ok(false);
         };
         let runtime = self.ctx.broker.runtime();
-        let deleted = self.session_deletion(router).end(&key).await;
+        let deleted = self
+            .session_deletion(router)
+            .end(&key, ReasonCode::ADMINISTRATIVE_ACTION)
+            .await;
         deleted.ok_or(FindError::Unavailable)?;
         info!(
             runtime,

@@ -339,6 +339,9 @@ impl Connection {
             End::Closed(ReasonCode::SESSION_TAKEN_OVER) => {
                 "taken over by a new connection with the same client id".to_owned()
             }
+            End::Closed(ReasonCode::ADMINISTRATIVE_ACTION) => {
+                "an administrator has disconnected it, or deleted its session".to_owned()
+            }
             End::Closed(ReasonCode::KEEP_ALIVE_TIMEOUT) => format!(
                 "nothing arrived within 1.5 times its keep alive of {} s",
                 self.options().keep_alive_s

@@ -186,6 +186,18 @@ impl ClientRegistry {
         count
     }
 
+    /// Closes the connection of `key` with `reason`.
+    pub(crate) fn close(&self, key: &SessionKey, reason: ReasonCode) {
+        let mut state = self.state.lock();
+        if let Some(entry) = state
+            .clients
+            .get_mut(key)
+            .filter(|entry| entry.is_connected)
+        {
+            entry.close(reason);
+        }
+    }
+
     /// Closes the connection of `key` with `reason`, and drops its publishes.
     pub(crate) fn replace(&self, key: &SessionKey, reason: ReasonCode) {
         if let Some(entry) = self.state.lock().clients.get_mut(key) {

@@ -119,6 +119,14 @@ message! {
         /// Likewise.
         pub revoked_by: Vec<[u8; 16]>,
     } -> bool;
+
+    /// Closes the connection of a session that is about to be deleted, so that it learns the true reason.
+    key 223, version 1: CloseConnection {
+        /// The client id and the user.
+        pub key: SessionKey,
+        /// The MQTT reason code.
+        pub reason: u8,
+    } -> ();
 }
 
 encoded! {

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use highwater_broker::access::Router;
-use highwater_runtime::Lock;
+use highwater_protocol_mqtt::ReasonCode;
 use highwater_runtime::task::timeout;
-use highwater_types::SessionKey;
+use highwater_runtime::{Lock, interval};
+use highwater_types::{ClusterLevel, SessionKey};
 
 use super::missed_claims::MissedClaims;
 use super::{SessionHandle, SessionStore, takeover};
 use crate::context::registry::ClientRegistry;
+use crate::peer::CloseConnection;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -23,14 +25,15 @@ pub(crate) struct SessionDeletion<'a> {
 }
 
 impl SessionDeletion<'_> {
-    /// Ends the session `key` as a clean start does: its connection is closed and its will is published.
+    /// Ends the session `key` as a clean start does: its connection is closed with `reason`, and its will is published.
     /// After `None` it may have ended all the same.
-    pub(crate) async fn end(&self, key: &SessionKey) -> Option<()> {
+    pub(crate) async fn end(&self, key: &SessionKey, reason: ReasonCode) -> Option<()> {
         let runtime = self.router.broker().runtime();
         let end = async {
             // A shared subscription has no connection. Its dispatcher is fenced at its next save.
             let mut registration = None;
             if key.internal_name().is_none() {
+                self.close(key, reason).await;
                 let (own, previous) = self.registry.register(key.clone(), runtime.wall_ms());
                 if let Some(ended) = previous {
                     // The sender is never used: dropping it is the signal.
@@ -49,5 +52,29 @@ impl SessionDeletion<'_> {
                 .ok()
         };
         timeout(runtime, TIMEOUT, end).await.flatten().map(drop)
+    }
+
+    /// If this fails, the claim closes the connection as taken over.
+    async fn close(&self, key: &SessionKey, reason: ReasonCode) {
+        let session = super::describe((self.store, self.router), key)
+            .await
+            .flatten();
+        let broker = self.router.broker();
+        match session.filter(|session| session.disconnected_ms.is_none()) {
+            Some(session)
+                if session.owner.node != broker.metadata().broker()
+                    && broker.level() >= ClusterLevel::FENCED_CONNECTIONS =>
+            {
+                let request = CloseConnection {
+                    key: key.clone(),
+                    reason: reason.0,
+                };
+                _ = self
+                    .router
+                    .call(session.owner.node, request, interval::SLOW_TICK)
+                    .await;
+            }
+            _ => self.registry.close(key, reason),
+        }
     }
 }

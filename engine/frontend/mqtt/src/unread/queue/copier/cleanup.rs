@@ -329,7 +329,10 @@ impl Round<'_> {
         );
         // The members first: each must learn that it has lost the backlog of its group.
         for keys in [keys, groups] {
-            let endings = stream::iter(keys).map(|key| self.sessions.end(key));
+            let endings = stream::iter(keys).map(|key| {
+                self.sessions
+                    .end(key, highwater_protocol_mqtt::ReasonCode::QUOTA_EXCEEDED)
+            });
             let ended = endings
                 .buffer_unordered(ENDINGS_MAX)
                 .all(async |ended| ended.is_some());
