@@ -65,6 +65,9 @@ pub struct SessionView {
     pub backlog: u64,
     /// If false, `backlog` is a lower bound.
     pub is_backlog_exact: bool,
+    /// The messages that wait for its shared subscriptions, which any of their members may get. `None`
+    /// in a list, without such a subscription, and if they could not be counted.
+    pub shared_backlog: Option<u64>,
     /// How many offsets were deleted before the session read them. Not all need have matched.
     pub deleted_offsets: u64,
     /// Ordered by filter.
@@ -144,6 +147,7 @@ impl MqttFrontend {
             let last_disconnect = self.last_disconnect(router, &client_id, user).await;
             if let Some(session) = list.sessions.pop() {
                 return Ok(SessionView {
+                    shared_backlog: self.shared_backlog(router, &session).await,
                     last_disconnect,
                     ..session
                 });
@@ -159,6 +163,21 @@ impl MqttFrontend {
                 )
             })
         })
+    }
+
+    async fn shared_backlog(&self, router: &Router, session: &SessionView) -> Option<u64> {
+        let filters = session
+            .subscriptions
+            .iter()
+            .map(|subscription| &*subscription.filter);
+        let filters = Vec::from_iter(filters.filter(|filter| filter.starts_with("$share/")));
+        let filters = Some(filters).filter(|filters| !filters.is_empty())?;
+        let counted = Box::pin(backlog::of_shared(
+            (&self.store, router),
+            filters,
+            COUNT_TIMEOUT,
+        ));
+        timeout(router.broker().runtime(), 2 * COUNT_TIMEOUT, counted).await?
     }
 
     /// The newest disconnect of `client_id` among the brokers that respond.

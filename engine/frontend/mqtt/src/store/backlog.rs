@@ -6,11 +6,12 @@ use std::time::Duration;
 use highwater_broker::access::Router;
 use highwater_metadata::mapping::TopicHistory;
 use highwater_protocol_admin::SessionDescription;
-use highwater_protocol_mqtt::QoS;
+use highwater_protocol_mqtt::{QoS, RetainHandling, SubscriptionOptions};
 use highwater_runtime::interval;
 use highwater_runtime::task::yield_now;
-use highwater_types::{Offset, SessionInfo, SiteKey, TopicIdPartition};
+use highwater_types::{Offset, SessionInfo, SessionKey, SiteKey, TopicIdPartition};
 
+use super::SessionStore;
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use crate::context::bridges::BRIDGE_ID_PREFIX;
 use crate::delivery::filtered;
@@ -20,6 +21,7 @@ use crate::filter::{filter_cost, topic_filter};
 use crate::mapping::has_expired;
 use crate::mapping::source::RecordMapper;
 use crate::mapping::{Message, topics};
+use crate::shared_subscription::group_position;
 
 /// Limit on the [`filter_cost`] of the sessions whose backlogs one request counts.
 const COST_MAX: usize = 1 << 18;
@@ -38,7 +40,36 @@ pub(crate) async fn with_backlogs(
     sessions: Vec<SessionInfo>,
     limit: Duration,
 ) -> Vec<SessionDescription> {
-    let mut sessions: Vec<Counted> = sessions.into_iter().map(Counted::new).collect();
+    count_all(
+        router,
+        sessions.into_iter().map(Counted::new).collect(),
+        limit,
+    )
+    .await
+}
+
+/// The messages that wait for the shared subscriptions with these `filters`; `None` unless all were counted.
+pub(crate) async fn of_shared(
+    (store, router): (&SessionStore, &Router),
+    filters: Vec<&str>,
+    limit: Duration,
+) -> Option<u64> {
+    let mut groups = Vec::new();
+    for filter in filters {
+        let session = super::describe((store, router), &SessionKey::internal(filter)).await??;
+        groups.push(Counted::of_shared(filter, session)?);
+    }
+    let counted = count_all(router, groups, limit).await.into_iter();
+    counted
+        .map(|group| group.is_backlog_exact.then_some(group.backlog))
+        .sum()
+}
+
+async fn count_all(
+    router: &Router,
+    mut sessions: Vec<Counted>,
+    limit: Duration,
+) -> Vec<SessionDescription> {
     let memory = router.broker().limit_monitor().memory();
     let cost_max = COST_MAX.min(memory.working_room() / 4 / NODE_BYTES);
     let (mut trie, work) = (
@@ -160,8 +191,11 @@ impl Counted {
         let decoded = decode_subscriptions(&session.subscriptions)
             .ok()
             .zip(Progress::decode(&session.progress).ok());
-        let is_backlog_exact = decoded.is_some();
+        let is_decoded = decoded.is_some();
         let (subscriptions, progress) = decoded.unwrap_or_default();
+        let is_own =
+            |subscription: &StoredSubscription| matches!(subscription.source, Source::Log(_));
+        let is_backlog_exact = is_decoded && subscriptions.iter().all(is_own);
         let granted = |it: &StoredSubscription| (it.filter.to_string(), it.options.qos.level());
         let references = progress.in_flight.iter();
         let imported_count = references
@@ -187,6 +221,31 @@ impl Counted {
             subscriptions,
             progress,
         }
+    }
+
+    /// The stored state of the shared subscription `filter`, as a session with that one subscription.
+    fn of_shared(filter: &str, session: SessionInfo) -> Option<Self> {
+        let group = group_position(&session.progress)?;
+        let mut counted = Self::new(session);
+        counted.description.backlog = group.references.len() as u64;
+        counted.description.is_backlog_exact = true;
+        counted.progress = Progress::default();
+        counted.subscriptions = vec![StoredSubscription {
+            filter: filter.into(),
+            options: SubscriptionOptions {
+                qos: if group.has_qos {
+                    QoS::AtLeastOnce
+                } else {
+                    QoS::AtMostOnce
+                },
+                no_local: false,
+                retain_as_published: false,
+                retain_handling: RetainHandling::Never,
+            },
+            id: None,
+            source: Source::Log(group.cursors.into()),
+        }];
+        Some(counted)
     }
 
     /// The first offset of `partition` that can be in the backlog; `Offset::MAX` if there is none.
