@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use highwater_metadata::acl::Identity;
 use highwater_metadata::settings::Listener;
-use highwater_server::logins::{Accepted, Logins};
+use highwater_server::logins::{Accepted, Logins, SessionEnded};
 use highwater_types::Secret;
 use serde::{Deserialize, Deserializer};
 
@@ -117,10 +117,17 @@ impl Credentials {
                 checked.map_err(|_| wrong_password())
             }
             Self::Session(token) => {
-                let ended = || unauthorized("The session has ended. Log in again.");
-                logins
-                    .check_session(client, token.expose())
-                    .ok_or_else(ended)
+                let ended = |why| {
+                    unauthorized(match why {
+                        SessionEnded::Unknown => {
+                            "The session has ended: it has expired, or the broker has restarted. Log in again."
+                        }
+                        SessionEnded::UserChanged => {
+                            "The session has ended: your user was changed or deleted. Log in again."
+                        }
+                    })
+                };
+                logins.check_session(client, token.expose()).map_err(ended)
             }
             Self::Jwt(jwt) => {
                 let checked = logins.check_jwt(client, jwt.expose()).await;

@@ -86,12 +86,12 @@ async function request(path, options, isFile = false) {
     if (isFile && response) throw new ApiError(0, "The transfer broke off before its end.");
     throw new ApiError(0, "The broker that serves this console does not respond.");
   }
+  const body = response.status === 204 ? null : parseJson(text);
   if (response.status === 401 && path !== "login" && token === storage.getItem(TOKEN_KEY)) {
     storage.removeItem(TOKEN_KEY);
-    if (token || path !== "session") onLoginChange({ hasExpired: token !== null });
+    if (token || path !== "session") onLoginChange({ ended: token && (body?.error ?? "The session has ended.") });
   }
   if (response.status === 204) return null;
-  const body = parseJson(text);
   if (response.ok && body) return body;
   throw new ApiError(
     response.status,

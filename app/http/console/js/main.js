@@ -51,7 +51,8 @@ const PAGES = new Map([
   ["/quotas", quotasPage],
 ]);
 
-let hasLoginExpired = false;
+/** Why the broker has rejected the login, if it has. */
+let loginEnded = null;
 
 function app() {
   beginDraw();
@@ -59,7 +60,7 @@ function app() {
   if (!session) return error && h("main.centered", h("div.card", failure(error)));
   if (session.login_required && session.user === null) {
     setTitle("Log in");
-    return loginPage(session, hasLoginExpired);
+    return loginPage(session, loginEnded);
   }
   const page = (PAGES.get(route.path) ?? notFoundPage)();
   closeMessagesUnlessShown();
@@ -92,14 +93,14 @@ function reload() {
   discardTreeSearch();
 }
 
-watchLogin(({ hasExpired = false }) => {
-  hasLoginExpired = hasExpired;
+watchLogin(({ ended = null }) => {
+  loginEnded = ended;
   clearCache();
   clearThroughput();
   closeMessages();
   discardDownload();
   discardTreeSearch();
-  if (!hasExpired) discardDraft();
+  if (!ended) discardDraft();
   setMenuOpen(false);
   closeDialog();
 });

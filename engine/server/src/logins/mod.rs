@@ -12,6 +12,7 @@ use highwater_runtime::{LimitMonitor, Lock, Runtime};
 use highwater_sasl::{Mechanism, bearer_message};
 
 use crate::Server;
+pub use sessions::SessionEnded;
 use sessions::Sessions;
 
 /// How long a session lasts, unless `connections.max.reauth.ms` is shorter.
@@ -106,19 +107,21 @@ impl Logins {
         Ok(NewSession { token, expires_ms })
     }
 
-    /// The user of a session. `None`, which is logged, if `token` is unknown or has expired, or if
-    /// the user's credentials have changed since the login.
-    pub fn check_session(&self, from: &Accepted, token: &str) -> Option<Identity> {
+    /// The user of a session.
+    ///
+    /// # Errors
+    /// [`SessionEnded`], which is logged.
+    pub fn check_session(&self, from: &Accepted, token: &str) -> Result<Identity, SessionEnded> {
         let (users, now) = (self.security.users(), self.runtime.mono());
         let user = self.sessions.lock().user_of(token, &users, now);
-        if user.is_none() {
+        if user.is_err() {
             let why = format_args!("the session token is unknown or no longer valid");
             self.security.log_failure(from.interface(), from.peer, why);
         }
         let (user, credential) = user?;
         let mut identity = self.security.identity(&user, from.peer.ip());
         identity.credential = Some(credential);
-        Some(identity.via(from.interface()))
+        Ok(identity.via(from.interface()))
     }
 
     /// Whether the password or the token of `who` was revoked after it was checked.

@@ -19,6 +19,15 @@ const SESSIONS_PER_USER_MAX: usize = 32;
 /// The maximum number of sessions.
 const SESSIONS_MAX: usize = 4_096;
 
+/// Why a token is not valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionEnded {
+    /// It has expired or was logged out, or the broker has restarted.
+    Unknown,
+    /// The user no longer has the credentials of the login.
+    UserChanged,
+}
+
 /// Sessions by the SHA-256 of their token, so that the duration of a lookup reveals no token.
 pub(super) struct Sessions {
     by_token: BTreeMap<Vec<u8>, Session>,
@@ -91,16 +100,23 @@ impl Sessions {
         token: &str,
         users: &Users,
         now: Duration,
-    ) -> Option<(String, CredentialId)> {
-        let session = self.by_token.get(&key_of(token))?;
-        let user = session.owner.user_name()?;
+    ) -> Result<(String, CredentialId), SessionEnded> {
+        let session = self
+            .by_token
+            .get_mut(&key_of(token))
+            .ok_or(SessionEnded::Unknown)?;
+        let user = session.owner.user_name().ok_or(SessionEnded::Unknown)?;
         let is_unchanged = users.credentials(user).eq(&session.credentials);
         // The list is empty if the user was created during the login.
-        if now < session.expires && is_unchanged && !session.credentials.is_empty() {
-            return Some((user.to_owned(), CredentialId::of(&session.credentials[0])));
+        if !is_unchanged || session.credentials.is_empty() {
+            // It stays until it expires, so that each request of a page learns the reason.
+            session.credentials.clear();
+            return Err(SessionEnded::UserChanged);
         }
-        self.remove(token);
-        None
+        if now >= session.expires {
+            return Err(SessionEnded::Unknown);
+        }
+        Ok((user.to_owned(), CredentialId::of(&session.credentials[0])))
     }
 
     pub(super) fn remove(&mut self, token: &str) {

@@ -32,7 +32,7 @@ async fn token_of(logins: &Logins, user: &str) -> String {
 }
 
 fn is_valid(logins: &Logins, token: &str) -> bool {
-    logins.check_session(&client(), token).is_some()
+    logins.check_session(&client(), token).is_ok()
 }
 
 #[test]

@@ -6,11 +6,9 @@ import { sentence } from "../format.js";
 import { brand, themeSwitch } from "../ui/shell.js";
 import { notice } from "../ui/widgets.js";
 
-const ENDED =
-  "Your login has ended: it expired, your user was changed or deleted, or the broker restarted.";
 const state = { isBusy: false, error: null };
 
-export function loginPage(session, hasExpired) {
+export function loginPage(session, ended) {
   return h(
     "main.centered",
     { key: "login" },
@@ -25,7 +23,7 @@ export function loginPage(session, hasExpired) {
       ),
       state.error
         ? notice("bad", sentence(state.error.message))
-        : hasExpired && notice("info", ENDED),
+        : ended && notice("info", ended),
       h(
         "label.field",
         "User",
