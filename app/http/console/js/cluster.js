@@ -26,7 +26,15 @@ export function describesCluster() {
 
 /** Why a count of topics, partitions, groups or subscriptions may be too low, if it may. */
 export function hiddenCaveat() {
-  return !describesCluster() && HIDDEN;
+  return (!describesCluster() || clusterQuery().data.is_restricted) && HIDDEN;
+}
+
+/**
+ * Whether the ACLs allow the user a change of the cluster.
+ * @param {"alter" | "alter_configs" | "create_topics"} change
+ */
+export function may(change) {
+  return clusterQuery().data?.rights[`can_${change}`] === true;
 }
 
 /** Why leaders and in-sync replicas may have changed unnoticed, if they may. */
@@ -43,11 +51,9 @@ export function clearThroughput() {
 
 /** The option with which a `highwater` command reaches this cluster, or "" if it needs none. */
 export function addressOption(protocol) {
-  const listeners =
-    clusterQuery().data?.brokers.find((broker) => broker.state === "up")?.listeners ?? [];
-  const isWanted = ({ name }) =>
-    protocol === "mqtt" ? /^MQTT(_TLS)?$/.test(name) : !/^(MQTT|HTTP)/.test(name);
-  const address = listeners.find(isWanted)?.address;
+  const { broker, mqtt_port } = sessionQuery().data ?? {};
+  const kafka = clusterQuery().data?.brokers.find(({ id }) => id === broker)?.listeners[0]?.address;
+  const address = protocol === "mqtt" ? mqtt_port && kafka?.replace(/\d+$/, mqtt_port) : kafka;
   if (!address || address === DEFAULT_ADDRESSES[protocol]) return "";
   return ` ${protocol === "mqtt" ? "--mqtt" : "-b"} ${shellWord(address)}`;
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_metadata::acl::Operation;
+use highwater_metadata::acl::{CLUSTER_NAME, Operation, ResourceType};
 use highwater_metadata::{BrokerState, state};
 use highwater_types::{BrokerId, Endpoint};
 use serde::Serialize;
@@ -24,6 +24,10 @@ pub struct Cluster {
     pub time_ms: i64,
     /// The result of `/health` on this broker, with the details that the user may see.
     pub health: Report,
+    /// Whether the ACLs hide a topic or a group, which no count includes.
+    pub is_restricted: bool,
+    /// What the user may change.
+    pub rights: ClusterRights,
     /// The number of topics, including internal ones.
     pub topics: usize,
     /// The number of their partitions.
@@ -42,6 +46,33 @@ pub struct Cluster {
     pub upgrade: Option<Upgrade>,
     /// The registered brokers, ordered by id.
     pub brokers: Vec<BrokerInfo>,
+}
+
+/// The changes of the cluster that the ACLs allow a user.
+#[derive(Serialize)]
+pub struct ClusterRights {
+    /// ALTER on the cluster.
+    pub can_alter: bool,
+    /// ALTER_CONFIGS on the cluster.
+    pub can_alter_configs: bool,
+    /// CREATE on the cluster, or on some topic.
+    pub can_create_topics: bool,
+}
+
+impl ClusterRights {
+    fn of(rights: &Rights<'_>) -> Self {
+        let may = |operation| rights.allows(operation, ResourceType::Cluster, CLUSTER_NAME);
+        Self {
+            can_alter: may(Operation::Alter),
+            can_alter_configs: may(Operation::AlterConfigs),
+            can_create_topics: may(Operation::Create)
+                || (rights.authorizer).allows_any(
+                    rights.who,
+                    Operation::Create,
+                    ResourceType::Topic,
+                ),
+        }
+    }
 }
 
 /// The cluster level, and whether an upgrade waits to be finalized.
@@ -166,17 +197,18 @@ pub(super) fn cluster(
                 rights.on_topic(Operation::Describe, name)
             })
         }),
+        is_restricted: topics.len() < request.state.topics().count()
+            || groups
+                .reports()
+                .any(|group| !rights.describes_group(&group.id)),
+        rights: ClusterRights::of(rights),
         topics: topics.len(),
         partitions,
         under_replicated: if_current(under_replicated),
         under_min_isr: if_current(under_min_isr),
         offline: if_current(offline),
         groups: groups.is_complete.then(|| visible_groups.count()),
-        last_backup_ms: request
-            .state
-            .backups()
-            .last
-            .as_ref()
+        last_backup_ms: (request.state.backups().last.as_ref())
             .filter(|_| shows_status)
             .map(|it| it.started_ms),
         upgrade: shows_status.then(|| Upgrade {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use highwater_coordinator::groups::GroupType;
-use highwater_metadata::acl::Operation;
+use highwater_metadata::acl::{Operation, ResourceType};
 use highwater_metadata::settings::DeadLetterConfig;
 use highwater_metadata::{MetadataState, Topic};
 use highwater_types::{BrokerId, Offset, TopicIdPartition};
@@ -80,6 +80,10 @@ pub struct Group {
     pub assignment_epoch: Option<i32>,
     /// The dead-letter topic of a share group, if the user may describe the group's settings.
     pub dead_letter_topic: Option<String>,
+    /// Whether the user has READ on the group, which a reset needs.
+    pub can_reset: bool,
+    /// Whether the user may delete the group.
+    pub can_delete: bool,
     /// See [`GroupSummary::lag`].
     pub lag: Option<u64>,
     /// See [`GroupSummary::is_lag_partial`].
@@ -306,6 +310,8 @@ pub(super) fn describe(
     Group {
         time_ms,
         offsets: offsets.collect(),
+        can_reset: rights.allows(Operation::Read, ResourceType::Group, &group.id),
+        can_delete: rights.allows(Operation::Delete, ResourceType::Group, &group.id),
         group: group.id,
         group_type: group.group_type,
         state: group.state,

@@ -28,7 +28,7 @@ use highwater_runtime::task::LocalBoxFuture;
 use crate::peer::{BridgeReport, DescribeBridges, DescribeHistory, OffsetSelection};
 
 pub use assignment::AssignedTopic;
-pub use brokers::{BrokerInfo, BrokerStatus, Cluster, ListenerInfo};
+pub use brokers::{BrokerInfo, BrokerStatus, Cluster, ClusterRights, ListenerInfo};
 pub use groups::{Group, GroupLag, GroupList, GroupOffset, GroupSummary, Member, TopicLag};
 pub use history::{Rates, ThroughputSample};
 use local::LocalBroker;

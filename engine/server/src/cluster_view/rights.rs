@@ -49,7 +49,7 @@ impl Rights<'_> {
         true
     }
 
-    fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
+    pub fn allows(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         let decision = self.authorizer.authorize(self.who, operation, kind, name);
         decision.is_allowed()
     }

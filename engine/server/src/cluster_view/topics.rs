@@ -70,6 +70,12 @@ pub struct TopicInfo {
     pub can_read: bool,
     /// Whether the user may write records.
     pub can_write: bool,
+    /// Whether the user may add partitions.
+    pub can_alter: bool,
+    /// Whether the user may change settings.
+    pub can_alter_configs: bool,
+    /// Whether the user may delete the topic.
+    pub can_delete: bool,
     /// False if the user may publish to no MQTT topic.
     pub can_publish: bool,
     /// All settings, ordered by name; needs DESCRIBE_CONFIGS.
@@ -256,6 +262,9 @@ pub(super) fn describe(
         mqtt_filters: (rights.describes_cluster()).then(|| mqtt_filters(request, topic)),
         can_read: may(Operation::Read),
         can_write: may(Operation::Write) && !topic.internal,
+        can_alter: may(Operation::Alter),
+        can_alter_configs: may(Operation::AlterConfigs),
+        can_delete: may(Operation::Delete),
         can_publish: rights.authorizer.could_publish(rights.who),
         settings: shows_settings.then(|| settings(request, topic)),
         tiered_bytes: (topic.is_tiered() && rights.describes_cluster())

@@ -1,6 +1,7 @@
 // The ACLs of Kafka and MQTT clients.
 
 import { post } from "../api.js";
+import { may } from "../cluster.js";
 import { h } from "../dom.js";
 import { spelled } from "../names.js";
 import { link, param } from "../router.js";
@@ -44,7 +45,7 @@ export function aclsPage() {
         h("a", { href: link("/acls") }, "Show all"),
       ],
     ],
-    actions: !isOff && action("create", "Add ACL", createAcl, "primary"),
+    actions: !isOff && may("alter") && action("create", "Add ACL", createAcl, "primary"),
     noun: "ACL",
     source,
     rows: isOff ? [] : acls?.toSorted((a, b) => a.user.localeCompare(b.user)),
@@ -71,7 +72,7 @@ export function aclsPage() {
         title: "Host",
         cell: ({ host }) => (host === "*" ? h("span.absent", "any") : h("code", host)),
       },
-      ...actionColumn((acl) => [["delete", `Delete ${toText(acl)}`, () => deleteAcl(acl)]]),
+      ...actionColumn(may("alter"), (acl) => [["delete", `Delete ${toText(acl)}`, () => deleteAcl(acl)]]),
     ],
     empty: isOff
       ? {

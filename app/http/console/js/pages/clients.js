@@ -1,6 +1,7 @@
 // The Kafka and MQTT connections of all brokers.
 
 import { post } from "../api.js";
+import { may } from "../cluster.js";
 import { h } from "../dom.js";
 import { plural, shortTimestamp } from "../format.js";
 import { spelled } from "../names.js";
@@ -44,7 +45,7 @@ export function clientsPage() {
       { title: "Address", cell: (row) => h("code", row.address) },
       { title: "Broker", isNumber: true, cell: (row) => row.broker },
       { title: "Connected at", isNumber: true, cell: (row) => shortTimestamp(row.connected_ms) },
-      ...actionColumn((row) => [["logout", `Disconnect ${row.client_id}`, () => disconnect(row)]]),
+      ...actionColumn(may("alter"), (row) => [["logout", `Disconnect ${row.client_id}`, () => disconnect(row)]]),
     ],
     empty: { icon: "clients", title: "No client is connected" },
   });

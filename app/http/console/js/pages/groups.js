@@ -205,8 +205,8 @@ function loadedGroup(response) {
       ],
       text: group.dead_letter_topic && ["Dead letters go to ", topicLink(group.dead_letter_topic)],
       actions: [
-        action("delete", "Delete", () => deleteGroup(group), "danger"),
-        action("reset", "Reset offsets", () => resetOffsets(group)),
+        group.can_delete && action("delete", "Delete", () => deleteGroup(group), "danger"),
+        group.can_reset && action("reset", "Reset offsets", () => resetOffsets(group)),
       ],
     }),
     group.dead_letter_topic && deadLetterNotice(group.dead_letter_topic),

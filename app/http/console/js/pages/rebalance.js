@@ -1,7 +1,7 @@
 // Plans a rebalance or the decommissioning of brokers, and shows its progress.
 
 import { get, post } from "../api.js";
-import { clusterQuery, hiddenCaveat } from "../cluster.js";
+import { clusterQuery, hiddenCaveat, may } from "../cluster.js";
 import { h } from "../dom.js";
 import { byteRate, bytes, count, plural, shortTimestamp } from "../format.js";
 import { query } from "../store.js";
@@ -45,7 +45,7 @@ export function rebalancePage() {
   const source = query("admin/rebalance");
   const last = source.data?.rebalance;
   const brokers = clusterQuery().data?.brokers;
-  const actions = [
+  const actions = may("alter") && [
     isRunning(last) && action("cancel", "Cancel rebalance", cancel, "danger"),
     action("decommission", "Decommission brokers", () => start(true, last), "danger"),
     action("rebalance", "Plan a rebalance", () => start(false, last), "primary"),

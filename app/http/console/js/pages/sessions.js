@@ -1,6 +1,6 @@
 // The list of MQTT sessions, and one session with its subscriptions.
 
-import { addressOption } from "../cluster.js";
+import { addressOption, may } from "../cluster.js";
 import { h } from "../dom.js";
 import { UNKNOWN, count, duration, plural, timestamp } from "../format.js";
 import { spelled } from "../names.js";
@@ -169,7 +169,9 @@ function sessionChips({ is_stored, has_will }) {
   ];
 }
 
-function backlogCaveat({ is_backlog_exact, subscriptions }) {
+function backlogCaveat({ is_backlog_exact, subscriptions, shared_backlog }) {
+  if (shared_backlog != null)
+    return `Not counted: ${plural(shared_backlog, "message")} for its shared subscriptions`;
   if (subscriptions?.some(({ filter }) => filter.startsWith("$share/")))
     return "Messages that wait for a shared subscription are not counted";
   return !is_backlog_exact && "Not all messages were counted";
@@ -211,7 +213,7 @@ function loadedSession(session) {
   return [
     pageHeader(session.client_id, {
       chips: [stateChip(session), sessionChips(session)],
-      actions: [
+      actions: may("alter") && [
         session.is_stored &&
           action("delete", "Delete", () => deleteSession(session, backlog), "danger"),
         session.is_connected &&

@@ -93,8 +93,8 @@ function loadedTopic({ data: topic, earlier }) {
     topic.mqtt_filters.map((filter, index) => [index > 0 && ", ", h("code", spelled(filter))]),
   ];
   const actions = !topic.is_internal && [
-    action("delete", "Delete", () => deleteTopic(topic), "danger"),
-    action("add-partitions", "Add partitions", () => addPartitions(topic)),
+    topic.can_delete && action("delete", "Delete", () => deleteTopic(topic), "danger"),
+    topic.can_alter && action("add-partitions", "Add partitions", () => addPartitions(topic)),
     publishButton(topic, current),
   ];
   return [
@@ -267,7 +267,9 @@ function settingsTab(topic) {
       cell: ({ source }) =>
         SOURCES[source] ? chip(...SOURCES[source]) : h("span.muted", "Default"),
     },
-    ...actionColumn((one) => [["edit", `Change ${one.name}`, () => editSetting(topic, one)]]),
+    ...actionColumn(topic.can_alter_configs, (one) => [
+      ["edit", `Change ${one.name}`, () => editSetting(topic, one)],
+    ]),
   ];
   return h(
     "section.card",

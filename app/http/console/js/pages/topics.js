@@ -1,6 +1,6 @@
 // The list of topics.
 
-import { addressOption, metadataCaveat } from "../cluster.js";
+import { addressOption, may, metadataCaveat } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, plural, rate } from "../format.js";
 import { topicsWithRates } from "../rates.js";
@@ -99,7 +99,7 @@ export function topicsPage() {
   const listed = all?.filter((topic) => !topic.is_internal || param("internal") === "1");
   const found = listed?.filter((topic) => matchesSearch(topic.name));
   const content = [
-    pageHeader("Topics", { actions: action("create", "Create topic", createTopic, "primary") }),
+    pageHeader("Topics", { actions: may("create_topics") && action("create", "Create topic", createTopic, "primary") }),
     h(
       "section.card",
       h(

@@ -26,15 +26,15 @@ export function action(id, label, describe, className = null) {
   );
 }
 
-/** The last column of a table. `actions(row)` returns a list of `[icon, label, describe]`. */
-export function actionColumn(actions) {
+/** The last column of a table, if the ACLs allow. `actions(row)` returns a list of `[icon, label, describe]`. */
+export function actionColumn(isAllowed, actions) {
   const button = ([name, label, describe]) => iconButton(name, label, () => openDialog(describe()));
   const column = {
     title: h("span.hidden", "Actions"),
     isControls: true,
     cell: (row) => h("div.row-actions", actions(row).map(button)),
   };
-  return mayAdminister() ? [column] : [];
+  return isAllowed && mayAdminister() ? [column] : [];
 }
 
 /**
