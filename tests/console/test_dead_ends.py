@@ -110,3 +110,8 @@ def test_the_charts_fit_their_range_to_the_samples(tab, age_s, span):
         : original(url, options))(fetch.bind(window)), 0""")
     tab.go("/")
     assert tab.sees(span, within="[aria-label=span] [aria-current=true]") == span
+
+
+def test_a_suggested_command_has_the_port_of_the_mqtt_listener(tab, brokers):
+    tab.go("/mqtt/sessions")
+    assert call(tab, "cluster", "module => module.addressOption('mqtt')") == f" --mqtt {brokers.ready['mqtt']}"

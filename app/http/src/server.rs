@@ -31,6 +31,8 @@ pub struct HttpConfig {
     pub host_names: HostNames,
     /// Whether any listener of the broker, of any protocol, authenticates its clients.
     pub has_logins: bool,
+    /// The port of the first MQTT listener.
+    pub mqtt_port: Option<u16>,
     /// The maximum number of open connections, at least 16. The limits on concurrent requests are
     /// fractions of it.
     pub connections_max: usize,

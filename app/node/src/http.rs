@@ -12,7 +12,7 @@ use std::time::Duration;
 use highwater_broker::Accepted;
 use highwater_http::{Engine, Engines, HttpConfig, HttpServer, Lifecycle, Phase, Stream};
 use highwater_metadata::StaticSettings;
-use highwater_metadata::settings::Layers;
+use highwater_metadata::settings::{Layers, Protocol};
 use highwater_real_runtime::net::ByteStream;
 use highwater_real_runtime::runtime::{EventLoop, RealRuntime};
 use highwater_registry::Registry;
@@ -79,7 +79,7 @@ impl Http {
             return Ok(http);
         }
         http.certificates = plan.certificates.clone();
-        let (config, handshake_limit) = config(plan, settings, runtime);
+        let (config, handshake_limit) = config(plan, settings, runtime, bound);
         let (plan, runtime) = (plan.clone(), runtime.clone());
         let (lifecycle, engines) = (http.lifecycle.clone(), http.engines.clone());
         let (sender, result) = oneshot::channel();
@@ -175,6 +175,7 @@ fn config(
     plan: &ListenerPlan,
     settings: &StaticSettings,
     runtime: &RealRuntime,
+    bound: &Bound,
 ) -> (HttpConfig, Duration) {
     let broker = Layers::of_statics(settings).broker_settings();
     let clients_max = runtime.limits().map_or(u64::MAX, |it| it.connections_max);
@@ -183,6 +184,10 @@ fn config(
         settings: settings.http_settings(),
         host_names: plan.host_names.clone(),
         has_logins: plan.has_logins(),
+        mqtt_port: bound
+            .of(Protocol::Mqtt)
+            .next()
+            .map(|bound| bound.address.port()),
         connections_max: (clients_max / 8)
             .clamp(CONNECTIONS_MIN, broker.memory.http_connections as u64)
             as usize,

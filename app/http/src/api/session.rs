@@ -28,6 +28,7 @@ struct Session {
     mode: &'static str,
     version: &'static str,
     broker: u32,
+    mqtt_port: Option<u16>,
 }
 
 async fn session(
@@ -42,6 +43,7 @@ async fn session(
         mode: crate::mode::effective(&state.config, &client, &headers).name(),
         version: env!("CARGO_PKG_VERSION"),
         broker: state.config.broker.0,
+        mqtt_port: state.config.mqtt_port,
     })
 }
 
