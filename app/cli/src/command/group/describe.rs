@@ -80,6 +80,8 @@ struct Row {
     /// `None` also if the committed offset is past the log end, which means that the log lost
     /// records or was recreated.
     lag: Option<i64>,
+    /// How many offsets of `lag` are deleted.
+    deleted: Option<i64>,
     /// In a share group, the records that have failed and are not complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     retrying: Option<u64>,
@@ -117,7 +119,7 @@ fn rows(client: &mut Client, group: &GroupDetail) -> Result<Vec<Row>, Failure> {
         .chain(targets.keys())
         .cloned()
         .collect();
-    let mut ends = BTreeMap::new();
+    let (mut starts, mut ends) = (BTreeMap::new(), BTreeMap::new());
     let topics: BTreeSet<&String> = keys.iter().map(|(topic, _)| topic).collect();
     for name in topics {
         let (cluster, topic) = match client.topic(name, false) {
@@ -126,18 +128,26 @@ fn rows(client: &mut Client, group: &GroupDetail) -> Result<Vec<Row>, Failure> {
             Err(ClientError::Rejected { .. }) => continue,
             Err(error) => return Err(error.into()),
         };
-        for (partition, end) in client.known_offsets(&cluster, &topic, OffsetSpec::End)? {
-            ends.insert((name.clone(), partition), end);
+        for (all, spec) in [
+            (&mut starts, OffsetSpec::Start),
+            (&mut ends, OffsetSpec::End),
+        ] {
+            for (partition, offset) in client.known_offsets(&cluster, &topic, spec)? {
+                all.insert((name.clone(), partition), offset);
+            }
         }
     }
     let lag = |key: &(String, i32)| match group.group_type {
         GroupType::Share => group.share_lags.get(key).copied(),
         _ => Some(ends.get(key)? - group.committed.get(key)?).filter(|lag| *lag >= 0),
     };
+    let deleted =
+        |key: &(String, i32)| Some((lag(key)? - (ends.get(key)? - starts.get(key)?)).max(0));
     let row = |key: (String, i32)| Row {
         committed: group.committed.get(&key).copied(),
         end: ends.get(&key).copied(),
         lag: lag(&key),
+        deleted: deleted(&key),
         retrying: group.retrying.get(&key).copied(),
         members: owners.get(&key).cloned().unwrap_or_default(),
         target: targets.get(&key).cloned(),
@@ -186,6 +196,11 @@ fn to_text(
         "{name}  {state}  members {members}  lag {}\n",
         shown(lag(rows))
     );
+    if let deleted @ 1.. = rows.iter().filter_map(|row| row.deleted).sum::<i64>() {
+        text.push_str(&format!(
+            "warning: {deleted} offsets of the lag are deleted\n"
+        ));
+    }
     if let Some(epochs) = group.epochs {
         text.push_str(&format!(
             "type {}  assignor {}  epoch {}  assignment epoch {}\n",
