@@ -26,6 +26,9 @@ pub enum UserChangeError {
         "this is the last super user with a password; first give one to another user of super.users"
     )]
     LastSuperUser,
+    /// A user exists that was expected not to, or the reverse.
+    #[error("another change has just created or deleted the user")]
+    Changed,
 }
 
 impl Metadata {
@@ -90,16 +93,24 @@ impl Metadata {
         grace_ms: u64,
         caller: &Identity,
     ) -> Result<Vec<bool>, CommitError<UserChangeError>> {
+        self.change_credentials_if(changes, grace_ms, caller, None)
+            .await
+    }
+
+    /// [`Self::change_credentials`], if all the users exist or none does, as `exist` says.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn change_credentials_if(
+        &self,
+        changes: &[CredentialChange],
+        grace_ms: u64,
+        caller: &Identity,
+        exist: Option<bool>,
+    ) -> Result<Vec<bool>, CommitError<UserChangeError>> {
         let now_ms = self.shared.runtime.wall_ms();
         let end_ms = now_ms.saturating_add_unsigned(grace_ms);
-        let mut rotated: BTreeSet<_> = changes
-            .iter()
-            .filter(|_| grace_ms > 0)
-            .map(|change| &change.user)
-            .collect();
-        for deletion in changes.iter().filter(|change| change.credential.is_none()) {
-            rotated.remove(&deletion.user);
-        }
+        let rotated = rotated_users(changes, grace_ms);
         let security = self.broker_settings().security;
         let initial = security.initial_users;
         let has_super_user = |state: &MetadataState| {
@@ -130,6 +141,9 @@ impl Metadata {
             let names = changes.iter().map(|change| &change.user);
             let (existing, new): (BTreeSet<_>, BTreeSet<_>) =
                 names.partition(|user| users.contains(user));
+            if exist.is_some_and(|exist| !if exist { &new } else { &existing }.is_empty()) {
+                return Err(UserChangeError::Changed);
+            }
             let apply = |change: &CredentialChange| {
                 let users = draft.state().users().unwrap_or(&initial);
                 let exists = users.credential(&change.user, change.hash).is_some();
@@ -230,4 +244,14 @@ fn status(
                 .grace_periods
                 .status(users, user, |candidate| candidate == id, now_ms)
         })
+}
+
+/// The users whose connections stay open for `grace_ms`: those that lose no credential.
+fn rotated_users(changes: &[CredentialChange], grace_ms: u64) -> BTreeSet<&Arc<str>> {
+    let users = changes.iter().map(|change| &change.user);
+    let mut rotated = BTreeSet::from_iter(users.filter(|_| grace_ms > 0));
+    for deletion in changes.iter().filter(|change| change.credential.is_none()) {
+        rotated.remove(&deletion.user);
+    }
+    rotated
 }

@@ -213,8 +213,27 @@ impl Metadata {
         budget: BudgetAccess,
         validate_only: bool,
     ) -> Result<Applied, CommitError<AlterConfigError>> {
+        self.alter_topic_configs_if(name, change, budget, validate_only, &|_| true)
+            .await
+    }
+
+    /// [`Self::alter_topic_configs`], if the topic to which the change applies `is_expected`.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn alter_topic_configs_if(
+        &self,
+        name: &str,
+        change: ConfigsChange<'_>,
+        budget: BudgetAccess,
+        validate_only: bool,
+        is_expected: &dyn Fn(&Topic) -> bool,
+    ) -> Result<Applied, CommitError<AlterConfigError>> {
         let limits = self.statics().limits();
         let command = |draft: &mut Draft<'_>| {
+            if (draft.state().topic(name)).is_some_and(|topic| !is_expected(topic)) {
+                return Err(AlterConfigError::Changed);
+            }
             let layers = draft.state().layers(self.broker(), self.statics());
             let default = layers.durability_default();
             let record = match change {

@@ -8,6 +8,9 @@ use super::{ENTITIES_MAX, ENTITY_NAME_BYTES_MAX};
 /// the request is quoted up to its 100th character.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum QuotaError {
+    /// The entity does not have the quotas that the sender has read.
+    #[error("another change of these quotas came first. Read them again")]
+    Changed,
     /// An entity without components.
     #[error("a quota entity needs a user, a client-id or an ip")]
     EmptyEntity,

@@ -37,6 +37,14 @@ pub struct QuotaAlteration {
     pub entity: QuotaEntity,
     /// The name of each key with its new value; `None` removes the key.
     pub ops: Vec<(String, Option<f64>)>,
+    /// If set, the [`comparable`] form that the entity's quotas must have.
+    pub expected: Option<Vec<u8>>,
+}
+
+/// The quotas of an entity, by the names of their keys, as a compare-and-set states them.
+pub fn comparable<'a>(values: impl Iterator<Item = (&'a str, f64)>) -> Vec<u8> {
+    let texts = BTreeMap::from_iter(values).into_iter();
+    String::from_iter(texts.map(|(key, value)| format!("{key}={value},"))).into_bytes()
 }
 
 impl Quotas {
@@ -77,9 +85,20 @@ impl Quotas {
     /// [`QuotaError`]; none of the operations is applied.
     pub fn alter(
         &self,
-        QuotaAlteration { entity, ops }: &QuotaAlteration,
+        QuotaAlteration {
+            entity,
+            ops,
+            expected,
+        }: &QuotaAlteration,
     ) -> Result<Option<MetadataRecord>, QuotaError> {
         let old = self.entities.get(entity).cloned().unwrap_or_default();
+        let present = || comparable(old.iter().map(|(key, value)| (key.name(), value.as_f64())));
+        if expected
+            .as_ref()
+            .is_some_and(|expected| *expected != present())
+        {
+            return Err(QuotaError::Changed);
+        }
         let values = old.altered(entity, ops)?;
         if values == old {
             return Ok(None);

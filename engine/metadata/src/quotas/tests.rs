@@ -19,6 +19,7 @@ fn alter(
     let alteration = QuotaAlteration {
         entity: parse(entity)?,
         ops: ops.iter().map(|op| (op.0.to_owned(), op.1)).collect(),
+        expected: None,
     };
     if let Some(record) = state.quotas().alter(&alteration)? {
         state.apply(&record).unwrap();

@@ -103,8 +103,9 @@ fn framed(put: &dyn Fn(&mut Output)) -> Vec<Bytes> {
 /// credential stays.
 pub const PRESENT_SALT_TAG: i32 = 0x4858;
 
-/// A tagged field of a setting in IncrementalAlterConfigs for all brokers: the byte 0 if the setting must
-/// be unset, or 1 and the value that it must have. Otherwise the error is INVALID_UPDATE_VERSION.
+/// A tagged field that makes a change a compare-and-set: the byte 0 if its subject must not exist, or 1 and
+/// the value that it must have. Otherwise the error is INVALID_UPDATE_VERSION. `docs/format/peer.md` has
+/// the requests and their values.
 pub const EXPECTED_VALUE_TAG: i32 = 0x4859;
 
 /// A tagged field of DescribeShareGroupOffsets. If a requested group has it, each partition of the response that

@@ -23,7 +23,10 @@ impl<E: WireCode> WireCode for CommitError<E> {
 
 impl WireCode for highwater_metadata::UserChangeError {
     fn wire(&self) -> ResponseError {
-        ResponseError::PolicyViolation
+        match self {
+            Self::StaleLogin | Self::LastSuperUser => ResponseError::PolicyViolation,
+            Self::Changed => ResponseError::InvalidUpdateVersion,
+        }
     }
 }
 
@@ -154,6 +157,7 @@ impl WireCode for QuotaError {
             | Self::KeyOfOtherEntity(_)
             | Self::NotPositive(_)
             | Self::NotWhole { .. } => ResponseError::InvalidRequest,
+            Self::Changed => ResponseError::InvalidUpdateVersion,
             Self::TooManyEntities => ResponseError::PolicyViolation,
         }
     }

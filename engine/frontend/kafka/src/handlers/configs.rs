@@ -222,7 +222,7 @@ struct Change {
     alteration: Result<Alteration, ApiError>,
 }
 
-/// A setting of all brokers, and its [`EXPECTED_VALUE_TAG`].
+/// A setting, and its [`EXPECTED_VALUE_TAG`].
 type Expectation = (StrBytes, bytes::Bytes);
 
 enum Alteration {
@@ -361,12 +361,14 @@ async fn alter_one(
         let why = format_args!("this broker has no settings for resource type {kind}");
         context.log_unsupported(broker.runtime(), Feature::Setting, why);
     }
-    let metadata = broker.metadata();
+    let (metadata, budget) = (broker.metadata(), context.access.budget());
     let (done, wire): (_, fn(&AlterConfigError) -> ResponseError) = match Resource::of(kind, name)?
     {
         Resource::Topic(name) => (
             metadata
-                .alter_topic_configs(&name, change, context.access.budget(), validate_only)
+                .alter_topic_configs_if(&name, change, budget, validate_only, &|topic| {
+                    are_met(expected, |key| topic.configs.get(key).map(String::as_str))
+                })
                 .await,
             topic_config,
         ),
@@ -427,7 +429,12 @@ async fn alter_broker(
     let has_alter = access.allows_on_cluster(Operation::Alter);
     let authorize = |state: &MetadataState| match change.privileged_key(state, id) {
         Some(key) if !has_alter => Err(AlterConfigError::Privileged { key: key.name }),
-        _ if !expected.iter().all(|it| is_met(it, state)) => Err(AlterConfigError::Changed),
+        _ if !are_met(expected, |key| {
+            Some(state.cluster_configs().get(key)?.shown())
+        }) =>
+        {
+            Err(AlterConfigError::Changed)
+        }
         _ => Ok(()),
     };
     // The check of the store already connects to it with the broker's credentials.
@@ -450,9 +457,11 @@ async fn alter_broker(
 }
 
 /// It compares what DescribeConfigs shows, so that it reveals no secret.
-fn is_met((key, expected): &Expectation, state: &MetadataState) -> bool {
-    let present = state.cluster_configs().get(key.as_str());
-    present.map(|value| value.shown().as_bytes()) == expected.strip_prefix(&[1])
+fn are_met<'a>(expectations: &[Expectation], shown: impl Fn(&str) -> Option<&'a str>) -> bool {
+    let is_met = |(key, expected): &Expectation| {
+        shown(key).map(str::as_bytes) == expected.strip_prefix(&[1])
+    };
+    expectations.iter().all(is_met)
 }
 
 fn op_kind(number: i8) -> Result<ConfigOpKind, ApiError> {

@@ -157,7 +157,15 @@ fn alterations(entries: &[alter_request::EntryData]) -> Vec<Result<QuotaAlterati
         let ops = entry.ops.iter();
         let ops = ops.map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
         let ops = ops.collect();
-        Ok(QuotaAlteration { entity, ops })
+        let expected = entry
+            .unknown_tagged_fields
+            .get(&highwater_protocol_admin::EXPECTED_VALUE_TAG);
+        let expected = expected.map(|field| field.get(1..).unwrap_or_default().to_vec());
+        Ok(QuotaAlteration {
+            entity,
+            ops,
+            expected,
+        })
     });
     alterations.collect()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_metadata::{CredentialChange, USER_NAME_BYTES_MAX, Users};
-use highwater_protocol_admin::{GRACE_PERIOD_TAG, PRESENT_SALT_TAG};
+use highwater_protocol_admin::{EXPECTED_VALUE_TAG, GRACE_PERIOD_TAG, PRESENT_SALT_TAG};
 use highwater_protocol_kafka::message::StrBytes;
 use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use highwater_protocol_kafka::message::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
@@ -119,10 +119,12 @@ pub(crate) async fn alter(
         changes.insert(name, own);
     }
     let valid: Vec<CredentialChange> = changes.values().flatten().flatten().cloned().collect();
-    let applied = broker.metadata().change_credentials(
+    let expected = request.unknown_tagged_fields.get(&EXPECTED_VALUE_TAG);
+    let applied = broker.metadata().change_credentials_if(
         &valid,
         grace_ms.unwrap_or(0),
         context.access.identity,
+        expected.map(|field| field.starts_with(&[1])),
     );
     let mut applied = match applied.await {
         Ok(applied) => applied.into_iter(),
