@@ -21,7 +21,8 @@ def other(brokers):
     """A second cluster, without logins."""
     second = Brokers.single(brokers.launcher)
     yield second
-    second.process.kill()
+    if second.process.popen:
+        second.process.kill()
 
 
 def shows_link(tab, name, *cells):
@@ -82,7 +83,7 @@ def test_a_dead_letter_topic_that_would_block_is_named(tab, brokers):
     tab.sees("will block the group, because dlq.missing does not exist")
     brokers.run("topic", "create", "dlq.missing")
     tab.reload()
-    tab.sees("lacks the setting errors.deadletterqueue.group.enable=true")
+    tab.sees("is not enabled for them")
 
 
 def test_a_link_shows_no_zero_that_is_hidden_or_unknown(tab, brokers):
@@ -104,7 +105,17 @@ def test_a_link_names_the_topics_that_it_does_not_find(tab, brokers, other):
     for name, topics in [("typo", "ordres"), ("half", "present,absent")]:
         brokers.run("link", "add", name, "--to", other.ready["kafka"], "--topics", topics)
     shows_link(tab, "typo", "No topics", "0", "0 s", "0", "0", "0")
-    tab.sees("typo: No topic is copied for ordres", "half: No topic is copied for absent.")
+    tab.sees("typo, topic ordres: No such topic is copied", "half, topic absent: No such topic is copied")
+    assert "topic ordres: no such topic" in brokers.run("link", "status", "typo")
+
+
+def test_an_idle_push_link_fails_when_the_other_cluster_dies(tab, brokers, other):
+    brokers.produce("quiet", RECORDS)
+    brokers.run("link", "add", "idle", "--to", other.ready["kafka"], "--topics", "quiet")
+    tab.go("/links", q="idle")
+    tab.rows(lambda rows: [row[1:3] for row in rows] == [["Running", "0"]])
+    other.process.kill()
+    tab.rows(lambda rows: [row[1] for row in rows] == ["Failing"])
 
 
 def test_a_link_shows_the_records_that_were_skipped(tab, brokers, other):
@@ -146,7 +157,7 @@ def test_a_session_shows_what_it_lost_and_what_is_not_counted(tab, brokers):
         brokers.run("topic", "delete-records", "valves", "-p", partition["partition"], "--before", "end", "--yes")
     tab.rows(lambda rows: rows[0][7] == "0 2 deleted")
     tab.save("sessions-with-loss")
-    for name, text in [("loser", "already lost 2 deleted offsets"), ("sharer", "shared subscription are not counted")]:
+    for name, text in [("loser", "already lost 2 deleted offsets"), ("sharer", "1 message for its shared subscriptions")]:
         tab.go("/mqtt/session", client_id=name)
         tab.enter("#delete")
         tab.sees(text, within="dialog")
@@ -160,6 +171,9 @@ def test_counts_that_the_acls_may_reduce_are_lower_bounds(tab, brokers):
     become(tab, brokers, "guest")
     tab.go("/")
     tab.sees("Topics≥ 1", "Consumer groups–", "Log size–", "No consumer groups that you may see")
+    brokers.run("acl", "allow", "guest", "describe", "cluster")
+    tab.reload()
+    tab.sees("Topics≥ 1", "Consumer groups–")
 
 
 def test_the_acls_of_a_user_are_its_own_and_those_for_everyone(tab, brokers):
@@ -171,8 +185,8 @@ def test_the_acls_of_a_user_are_its_own_and_those_for_everyone(tab, brokers):
     tab.rows(lambda rows: [row[1] for row in rows] == ["everyone", "al"])
 
 
-def test_a_login_that_ends_with_its_user_does_not_blame_a_restart_alone(tab, brokers):
+def test_a_login_that_ends_with_its_user_gives_that_reason(tab, brokers):
     create_user(brokers, "leaver")
     become(tab, brokers, "leaver")
     brokers.run("user", "delete", "leaver", "--yes")
-    tab.sees("your user was changed or deleted")
+    tab.sees("has ended: your user was changed or deleted. Log in")

@@ -135,6 +135,7 @@ impl From<AdminError> for Failure {
             AdminError::BridgeDenied { .. } => exit::FAILED,
             AdminError::RulesNotApplied(_) => exit::TIMED_OUT,
             AdminError::UnknownRule(_)
+            | AdminError::Changed { .. }
             | AdminError::BridgeExists(_)
             | AdminError::BridgeNotBlocked(_)
             | AdminError::UnknownBridge(_)

@@ -93,15 +93,10 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
 
 fn existing(client: &mut Client, name: &str) -> Result<GroupDetail, Failure> {
     let group = client.group(name)?;
-    if is_missing(&group) {
+    if group.is_missing() {
         return Err(Failure::failed(format!(
             "group {name:?} does not exist. `highwater group list` shows the groups."
         )));
     }
     Ok(group)
-}
-
-/// Whether the group does not exist. DescribeGroups reports an unknown group as `Dead`.
-fn is_missing(group: &GroupDetail) -> bool {
-    group.state == "Dead" && group.committed.is_empty()
 }

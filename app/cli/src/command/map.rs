@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use clap::{Args, Subcommand};
+use highwater_client::admin::Expected;
 use highwater_client::admin::mapping;
 use highwater_client::kafka::Client;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule, RuleError, Rules, partition_key};
@@ -182,7 +183,8 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         .across_failover(Client::cluster)?
         .topics
         .contains_key(&args.topic);
-    let ((position, replaced), applied) = mapping::set(&mut client, &rule, args.position)?;
+    let ((position, replaced), applied) =
+        mapping::set(&mut client, &rule, args.position, &Expected::Anything)?;
     writeln!(terminal::stdout(), "rule {position}: {rule}")?;
     if let Some(old) = replaced.filter(|it| *it != rule) {
         writeln!(terminal::stdout(), "replaced: {old}")?;
@@ -199,7 +201,11 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
 }
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
-    let applied = mapping::delete(&mut args.bootstrap.connect()?, &args.filters)?;
+    let applied = mapping::delete(
+        &mut args.bootstrap.connect()?,
+        &args.filters,
+        &Expected::Anything,
+    )?;
     let deleted = output::count(args.filters.len() as u64, "rule");
     writeln!(terminal::stdout(), "deleted {deleted}")?;
     report(&applied)

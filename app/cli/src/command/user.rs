@@ -151,6 +151,7 @@ fn set(args: &SetArgs) -> Result<(), Failure> {
         &password,
         args.iterations,
         args.grace.map_or(0, i64::cast_unsigned),
+        None,
     )?;
     Ok(writeln!(
         terminal::stdout(),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use highwater_metadata::mapping::{MESSAGES_TOPIC, RULES_SETTING, Rule, Rules};
 use kafka_protocol::error::ResponseError;
 
-use super::{AdminError, shared_setting};
+use super::{AdminError, Expected, shared_setting};
 use crate::kafka::{Client, ClientError, TIMEOUT};
 
 /// After this long, a partition in which the new rules have no start offset counts as unavailable.
@@ -27,7 +27,7 @@ pub struct Applied {
 }
 
 /// Adds `rule` at `position`, from 1, or else before the first broader rule. Returns its position
-/// and the rule with the same filter that it replaced.
+/// and the rule with the same filter that it replaced, whose text must be `expected`.
 ///
 /// # Errors
 /// See [`AdminError`].
@@ -35,12 +35,14 @@ pub fn set(
     client: &mut Client,
     rule: &Rule,
     position: Option<u16>,
+    expected: &Expected<String>,
 ) -> Result<((usize, Option<Rule>), Applied), AdminError> {
     let (result, mut applied) = change(client, |rules| {
         let old = rules
             .iter()
             .find(|it| it.filter() == rule.filter())
             .cloned();
+        check(expected, rule.filter(), old.as_ref())?;
         Ok((insert(rules, rule, position), old))
     })?;
     // Metadata waits for the creation of a rule's topic, and fails with this error without it.
@@ -56,19 +58,35 @@ pub fn set(
     Ok((result, applied))
 }
 
-/// Deletes the rules with `filters`, all or none.
+/// Deletes the rules with `filters`, all or none. The text of each must be `expected`.
 ///
 /// # Errors
 /// See [`AdminError`].
-pub fn delete(client: &mut Client, filters: &[String]) -> Result<Applied, AdminError> {
+pub fn delete(
+    client: &mut Client,
+    filters: &[String],
+    expected: &Expected<String>,
+) -> Result<Applied, AdminError> {
     let ((), applied) = change(client, |rules| {
         for filter in filters {
             let at = rules.iter().position(|it| it.filter() == filter);
+            check(expected, filter, at.map(|at| &rules[at]))?;
             rules.remove(at.ok_or_else(|| AdminError::UnknownRule(filter.clone()))?);
         }
         Ok(())
     })?;
     Ok(applied)
+}
+
+fn check(
+    expected: &Expected<String>,
+    filter: &str,
+    present: Option<&Rule>,
+) -> Result<(), AdminError> {
+    expected.check(
+        format!("The rule for `{filter}`"),
+        present.map(Rule::to_string).as_ref(),
+    )
 }
 
 /// The rules that are configured, which apply now or soon.

@@ -2,6 +2,7 @@
 
 pub mod acl;
 pub mod bridges;
+pub mod dead_letters;
 pub mod links;
 pub mod loss;
 pub mod mapping;
@@ -24,6 +25,14 @@ pub enum AdminError {
     /// A request failed.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// What the caller has seen of this rule, bridge or other thing is outdated. Nothing changed.
+    #[error("{what} {how}, so nothing was changed.")]
+    Changed {
+        /// The subject of the sentence.
+        what: String,
+        /// What has happened to it.
+        how: &'static str,
+    },
     /// The mapping rules would be invalid. Nothing changed.
     #[error(transparent)]
     Rule(#[from] RuleError),
@@ -80,6 +89,40 @@ pub enum AdminError {
         /// The number of members.
         count: usize,
     },
+}
+
+/// What a caller has seen of the thing that it changes. In JSON, the field is absent, `null` or the value.
+#[derive(Clone, Debug, Default)]
+pub enum Expected<T> {
+    /// The change applies to whatever there is.
+    #[default]
+    Anything,
+    /// The thing has this value, or does not exist.
+    Exactly(Option<T>),
+}
+
+impl<'de, T: serde::Deserialize<'de>> serde::Deserialize<'de> for Expected<T> {
+    fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        Option::deserialize(input).map(Self::Exactly)
+    }
+}
+
+impl<T: PartialEq> Expected<T> {
+    /// Compares the `present` value of the thing that is called `what`.
+    ///
+    /// # Errors
+    /// [`AdminError::Changed`].
+    pub fn check(&self, what: String, present: Option<&T>) -> Result<(), AdminError> {
+        let how = match (self, present) {
+            (Self::Exactly(None), Some(_)) => "already exists",
+            (Self::Exactly(Some(_)), None) => "no longer exists",
+            (Self::Exactly(Some(seen)), Some(present)) if seen != present => {
+                "was changed meanwhile"
+            }
+            _ => return Ok(()),
+        };
+        Err(AdminError::Changed { what, how })
+    }
 }
 
 /// The name of a user's credential in a list. An imported password hash has 0 iterations.

@@ -3,8 +3,6 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use kafka_protocol::error::ResponseError;
-
 use super::AdminError;
 use crate::kafka::{Client, ClientError, ConfigResource, TIMEOUT};
 use crate::login::random_bytes;
@@ -23,10 +21,15 @@ pub fn edit<T>(
     loop {
         let before = present(client, key)?;
         let (after, result) = edit(client)?;
-        match client.across_failover(|it| it.compare_and_set(key, before.as_deref(), &after)) {
-            Err(ClientError::Rejected { code, .. })
-                if code == ResponseError::InvalidUpdateVersion.code()
-                    && began.elapsed() < TIMEOUT => {}
+        let (changes, expected) = (
+            [(key.to_owned(), Some(after.clone()))],
+            [(key.to_owned(), before)].into(),
+        );
+        let set = |client: &mut Client| {
+            client.compare_and_set(ConfigResource::AllBrokers, &changes, &expected)
+        };
+        match client.across_failover(set) {
+            Err(error) if error.is_conflict() && began.elapsed() < TIMEOUT => {}
             outcome => return Ok(outcome.map(|()| result)?),
         }
         let [pause_ms] = random_bytes();

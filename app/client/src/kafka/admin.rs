@@ -230,20 +230,26 @@ impl Client {
         self.apply(owner, changes.iter().map(change).collect(), false)
     }
 
-    /// Sets `key` for all brokers to `value`, if it is `expected`.
+    /// [`Client::alter_configs`], if each changed key that is in `expected` has that value on `owner` itself.
     ///
     /// # Errors
-    /// As [`Client::alter_configs`]; INVALID_UPDATE_VERSION if it has another value.
+    /// As for that; INVALID_UPDATE_VERSION if one has another value.
     pub fn compare_and_set(
         &mut self,
-        key: &str,
-        expected: Option<&str>,
-        value: &str,
+        owner: ConfigResource<'_>,
+        changes: &[(String, Option<String>)],
+        expected: &BTreeMap<String, Option<String>>,
     ) -> Result<(), ClientError> {
-        let field = expected.map_or(vec![0], |it| [&[1], it.as_bytes()].concat());
-        let change = change(&(key.to_owned(), Some(value.to_owned())))
-            .with_unknown_tagged_field(highwater_protocol_admin::EXPECTED_VALUE_TAG, field.into());
-        self.apply(ConfigResource::AllBrokers, vec![change], false)
+        let changes = changes.iter().map(|one| {
+            let field = expected.get(&one.0).map(|value| {
+                let field = value
+                    .as_ref()
+                    .map_or(vec![0], |text| [&[1], text.as_bytes()].concat());
+                (highwater_protocol_admin::EXPECTED_VALUE_TAG, field.into())
+            });
+            change(one).with_unknown_tagged_fields(field.into_iter().collect())
+        });
+        self.apply(owner, changes.collect(), false)
     }
 
     /// Has the broker check `changes` without applying them.

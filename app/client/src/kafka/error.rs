@@ -211,6 +211,12 @@ impl ClientError {
         matches!(self, Self::Rejected { .. })
     }
 
+    /// Whether a compare-and-set has found another value.
+    #[must_use]
+    pub fn is_conflict(&self) -> bool {
+        matches!(self, Self::Rejected { code, .. } if *code == ResponseError::InvalidUpdateVersion.code())
+    }
+
     /// Whether the ACLs do not allow the request.
     #[must_use]
     pub fn is_denied(&self) -> bool {

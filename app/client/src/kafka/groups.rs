@@ -74,6 +74,14 @@ pub struct GroupDetail {
     pub retrying: BTreeMap<(String, i32), u64>,
 }
 
+impl GroupDetail {
+    /// Whether the group does not exist. DescribeGroups reports an unknown group as `Dead`.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        self.state == "Dead" && self.committed.is_empty()
+    }
+}
+
 /// The epochs of a consumer group or a share group.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupEpochs {

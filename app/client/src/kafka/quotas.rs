@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use highwater_metadata::quotas::{QuotaEntity, QuotaKey};
+use highwater_metadata::quotas::{QuotaEntity, QuotaKey, comparable};
+use highwater_protocol_admin::EXPECTED_VALUE_TAG;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use kafka_protocol::protocol::StrBytes;
@@ -43,6 +44,23 @@ impl Client {
         entity: &QuotaEntity,
         changes: &[(QuotaKey, Option<f64>)],
     ) -> Result<(), ClientError> {
+        self.alter_quotas_if(entity, changes, None)
+    }
+
+    /// [`Client::alter_quotas`], if `entity` has the `expected` quotas.
+    ///
+    /// # Errors
+    /// As for that; INVALID_UPDATE_VERSION if it has others.
+    pub fn alter_quotas_if(
+        &mut self,
+        entity: &QuotaEntity,
+        changes: &[(QuotaKey, Option<f64>)],
+        expected: Option<&QuotaValues>,
+    ) -> Result<(), ClientError> {
+        let expected = expected.map(|values| {
+            let values = comparable(values.iter().map(|(key, value)| (&**key, *value)));
+            (EXPECTED_VALUE_TAG, [&[1], &values[..]].concat().into())
+        });
         let components = entity.components().map(|(entity_type, name)| {
             EntityData::default()
                 .with_entity_type(StrBytes::from_static_str(entity_type.name()))
@@ -56,7 +74,8 @@ impl Client {
         });
         let entry = EntryData::default()
             .with_entity(components.collect())
-            .with_ops(ops.collect());
+            .with_ops(ops.collect())
+            .with_unknown_tagged_fields(expected.into_iter().collect());
         let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
         for result in self.call(&request, CLIENT_QUOTAS_MAX)?.entries {
             let what = format!("change the quotas of {entity}");

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, TopicName};
 
 use super::admin::{own, text, timeout_ms};
@@ -81,6 +82,35 @@ impl Client {
     /// [`ClientError::Rejected`] with the broker's reason. Others: see [`ClientError`].
     pub fn delete_topic(&mut self, name: &str) -> Result<(), ClientError> {
         self.delete_topics(&[name])?.into_iter().collect()
+    }
+
+    /// Like [`Client::delete_topic`], but not a later topic with that `name`. Only Highwater is sure to
+    /// support this.
+    ///
+    /// # Errors
+    /// As for that; UNKNOWN_TOPIC_ID if no topic has the `id`.
+    pub fn delete_topic_by_id(
+        &mut self,
+        name: &str,
+        id: highwater_types::TopicId,
+    ) -> Result<(), ClientError> {
+        const WITH_IDS: i16 = 6;
+        let topic = DeleteTopicState::default()
+            .with_name(None)
+            .with_topic_id(uuid::Uuid::from_bytes(id.0));
+        let request = DeleteTopicsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(timeout_ms());
+        let results = self.call(&request, WITH_IDS)?.responses.into_iter();
+        let codes = results.map(|result| {
+            (
+                name.to_owned(),
+                (result.error_code, own(result.error_message)),
+            )
+        });
+        self.topic_results("delete", [name].into_iter(), codes.collect())
+            .into_iter()
+            .collect()
     }
 
     /// Like [`Client::delete_topic`], for different `names`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_protocol_admin::{GRACE_PERIOD_TAG, PRESENT_SALT_TAG};
+use highwater_protocol_admin::{EXPECTED_VALUE_TAG, GRACE_PERIOD_TAG, PRESENT_SALT_TAG};
 use highwater_sasl::{Credential, ImportedHash, ScramHash};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
@@ -47,7 +47,8 @@ impl Client {
     }
 
     /// Sets the password of `user` for all mechanisms at once. Only salted passwords are sent. The
-    /// user's connections are closed after `grace_ms`, unless it has that password already.
+    /// user's connections are closed after `grace_ms`, unless it has that password already. With `exists`,
+    /// Highwater refuses the change unless that says whether the user exists.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -57,6 +58,7 @@ impl Client {
         password: &highwater_types::Secret,
         iterations: u16,
         grace_ms: u64,
+        exists: Option<bool>,
     ) -> Result<(), ClientError> {
         let present = self.salts(user)?;
         let upsertions = ScramHash::ALL.map(|hash| {
@@ -76,7 +78,9 @@ impl Client {
                 .with_salted_password(salted.into())
                 .with_unknown_tagged_fields(with_present.into_iter().collect())
         });
-        let request = atomic_request(grace_ms).with_upsertions(upsertions.to_vec());
+        let mut request = atomic_request(grace_ms).with_upsertions(upsertions.to_vec());
+        let expected = exists.map(|exists| (EXPECTED_VALUE_TAG, vec![u8::from(exists)].into()));
+        request.unknown_tagged_fields.extend(expected);
         let parts = upsertions.map(|one| atomic_request(grace_ms).with_upsertions(vec![one]));
         self.alter_mechanisms(&request, &parts, &format!("set the password of {user:?}"))
     }

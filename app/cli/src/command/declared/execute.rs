@@ -225,6 +225,7 @@ impl Executor<'_> {
                     password,
                     Credential::ITERATIONS_MIN as u16,
                     0,
+                    None,
                 )?,
                 None => self.client.delete_user(name)?,
             }

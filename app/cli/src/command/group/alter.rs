@@ -55,7 +55,7 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
     writeln!(terminal::stdout(), "changed {changed} of {group}")?;
     if let Some((_, topic)) = args.configs.iter().find(|it| it.0 == DEAD_LETTER_TOPIC_KEY)
         && !topic.is_empty()
-        && let Some(problem) = super::dead_letters::problem(&mut client, topic)
+        && let Some(problem) = highwater_client::admin::dead_letters::problem(&mut client, topic)
     {
         output::note(&format!("warning: {problem}"));
     }

@@ -13,7 +13,7 @@ use super::super::each::each;
 use super::super::failure::Failure;
 use super::super::output::{self, Output};
 use super::super::start_position::{self, StartPosition};
-use super::{existing, is_missing};
+use super::existing;
 use crate::command::terminal;
 
 pub(super) const RESET_EXAMPLES: &str = "\
@@ -90,7 +90,7 @@ pub(super) fn reset(args: &ResetArgs) -> Result<(), Failure> {
         args.to,
     )?;
     if args.share {
-        if !is_missing(&group) && group.group_type != GroupType::Share {
+        if !group.is_missing() && group.group_type != GroupType::Share {
             return Err(Failure::failed(format!(
                 "group {:?} is a {} group. Omit --share, or delete the group first.",
                 group.name,
@@ -133,7 +133,7 @@ pub(super) fn reset(args: &ResetArgs) -> Result<(), Failure> {
         &header,
         &rows,
     )?;
-    if is_missing(&group) {
+    if group.is_missing() {
         warn_created(&args.group, args.dry_run);
     }
     Ok(())

@@ -1,6 +1,7 @@
 // The bridges to other MQTT brokers.
 
 import { post } from "../api.js";
+import { may } from "../cluster.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
 import { query } from "../store.js";
@@ -17,7 +18,7 @@ export function bridgesPage() {
   return listPage({
     title: "Bridges",
     text: "A bridge forwards messages to or from another MQTT broker.",
-    actions: action("create", "Add bridge", () => setBridge(null), "primary"),
+    actions: may("alter_configs") && action("create", "Add bridge", () => setBridge(null), "primary"),
     noun: "bridge",
     source,
     rows: source.data?.bridges.map(withParts),
@@ -49,7 +50,7 @@ export function bridgesPage() {
         isNumber: true,
         cell: (row) => figure(row.status?.backlog, count, backlogCaveat(row.status)),
       },
-      ...actionColumn((row) => [
+      ...actionColumn(may("alter_configs"), (row) => [
         ["edit", `Edit ${row.name}`, () => setBridge(row)],
         ["delete", `Delete ${row.name}`, () => deleteBridge(row)],
       ]),
@@ -78,6 +79,7 @@ function setBridge(bridge) {
     post("admin/bridges/set", {
       definition: `${name} ${address} ${options}`.trim().replace(/\s+/g, " "),
       is_new: !bridge,
+      expected: bridge?.definition,
       dry_run,
     });
   return {
@@ -109,7 +111,7 @@ function setBridge(bridge) {
   };
 }
 
-function deleteBridge({ name, status: report }) {
+function deleteBridge({ name, definition, status: report }) {
   const backlog = figureText(report?.backlog, count, backlogCaveat(report));
   return {
     title: `Delete the bridge ${name}`,
@@ -117,7 +119,7 @@ function deleteBridge({ name, status: report }) {
     isDangerous: true,
     confirm: name,
     text: `This deletes its session, so the messages in its backlog (${backlog}) are never forwarded.`,
-    submit: () => post("admin/bridges/delete", { name }),
+    submit: () => post("admin/bridges/delete", { name, expected: definition }),
     done: () => `Deleted the bridge \`${name}\`.`,
   };
 }

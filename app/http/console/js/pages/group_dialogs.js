@@ -108,8 +108,12 @@ async function planReset(params) {
 async function commit(group, plans) {
   const done = [];
   for (const { topic, partitions } of plans) {
-    const offsets = Object.fromEntries(partitions.map((row) => [row.partition, BigInt(row.offset)]));
-    await post("admin/groups/reset", { group, topic, offsets }).catch((error) => {
+    const byPartition = (field) =>
+      Object.fromEntries(
+        partitions.map((row) => [row.partition, row[field] == null ? null : BigInt(row[field])]),
+      );
+    const [offsets, expected] = [byPartition("offset"), byPartition("committed")];
+    await post("admin/groups/reset", { group, topic, offsets, expected }).catch((error) => {
       if (done.length > 0)
         error.message = `${sentence(error.message)} Already reset: \`${done.join(", ")}\`.`;
       throw error;

@@ -1,6 +1,7 @@
 // The quotas of users, client ids and addresses.
 
 import { post } from "../api.js";
+import { may } from "../cluster.js";
 import { h } from "../dom.js";
 import { spelled } from "../names.js";
 import { action, actionColumn } from "../ui/dialog.js";
@@ -46,7 +47,7 @@ export function quotasPage() {
   return listPage({
     title: "Quotas",
     text: "The most specific entry applies to a Kafka or MQTT client, on each broker separately.",
-    actions: action("create", "Add quota", () => setQuotas(null), "primary"),
+    actions: may("alter_configs") && action("create", "Add quota", () => setQuotas(null), "primary"),
     noun: "quota",
     source,
     rows: source.data?.entities,
@@ -59,7 +60,7 @@ export function quotasPage() {
         isNumber: true,
         cell: ({ quotas }) => quotas[name] ?? h("span.absent", "not set"),
       })),
-      ...actionColumn((row) => [
+      ...actionColumn(may("alter_configs"), (row) => [
         ["edit", `Edit ${toText(row)}`, () => setQuotas(row)],
         ["delete", `Delete ${toText(row)}`, () => deleteQuotas(row)],
       ]),
@@ -101,12 +102,18 @@ function setQuotas(row) {
       await post("admin/quotas/set", {
         entity: row?.entity ?? kind.split(" ").map((name) => `${name}:${values[name]}`),
         quotas: Object.fromEntries(given.map(({ name }) => [name, values[name] || null])),
+        expected: expectedOf(row, row ? given : quotasOf(kind)),
       });
       return unknownUserNotes(kind.includes("user") ? values.user : undefined);
     },
     done: () => "Saved the quotas.",
     warnings: (notes) => notes,
   };
+}
+
+/** The values of `quotas` that the user has seen; a new entity has none. */
+function expectedOf(row, quotas) {
+  return Object.fromEntries(quotas.map(({ name }) => [name, row?.quotas[name] ?? null]));
 }
 
 function deleteQuotas(row) {
@@ -116,7 +123,7 @@ function deleteQuotas(row) {
     label: "Delete",
     isDangerous: true,
     text: "A less specific quota then applies to these clients, or none.",
-    submit: () => post("admin/quotas/set", { entity: row.entity, quotas }),
+    submit: () => post("admin/quotas/set", { entity: row.entity, quotas, expected: row.quotas }),
     done: () => "Deleted the quotas.",
   };
 }

@@ -1,6 +1,7 @@
 // The rules that map MQTT topic names to Kafka topics.
 
 import { post } from "../api.js";
+import { may } from "../cluster.js";
 import { h } from "../dom.js";
 import { spelled } from "../names.js";
 import { action, actionColumn, optionalNumber } from "../ui/dialog.js";
@@ -17,7 +18,7 @@ export function rulesPage() {
   return listPage({
     title: "Mapping rules",
     text: "The first rule that matches an MQTT topic name selects its Kafka topic.",
-    actions: action("create", "Add rule", () => setRule(null), "primary"),
+    actions: may("alter_configs") && action("create", "Add rule", () => setRule(null), "primary"),
     warning:
       data?.pending.length > 0 &&
       `Earlier rules still apply to these unavailable partitions: ${data.pending.map((one) => one.join("-")).join(", ")}.`,
@@ -44,7 +45,7 @@ export function rulesPage() {
         hint: "The levels of the MQTT topic name that select the partition",
         cell: (rule) => !rule.expose && (rule.hashed_levels.join(", ") || h("span.absent", "all")),
       },
-      ...actionColumn((rule) =>
+      ...actionColumn(may("alter_configs"), (rule) =>
         rule.filter
           ? [
               ["edit", `Edit ${rule.filter}`, () => setRule(rule)],
@@ -60,7 +61,7 @@ function setRule(rule) {
   return {
     title: rule ? `Edit the rule for ${spelled(rule.filter)}` : "Add a mapping rule",
     label: "Save",
-    text: "Stored messages are not moved. A rule with the same filter is replaced.",
+    text: "Stored messages are not moved.",
     values: {
       kind: rule?.expose ? "expose" : "store",
       filter: rule?.expose ? rule.filter.slice(0, -`/${rule.topic}/#`.length) : rule?.filter,
@@ -111,19 +112,20 @@ function setRule(rule) {
         expose: kind === "expose",
         hashed_levels: levels ? levels.split(",").map(Number) : [],
         position: optionalNumber(position),
+        expected: rule?.text ?? null,
       }),
     done: (_, { position }) => `Saved the rule at position ${position}.`,
     warnings: ({ warnings }) => warnings,
   };
 }
 
-function deleteRule({ filter, topic }) {
+function deleteRule({ filter, topic, text }) {
   return {
     title: `Delete the rule for ${spelled(filter)}`,
     label: "Delete",
     isDangerous: true,
     text: `The next matching rule then applies to new messages. The Kafka topic ${topic} is kept.`,
-    submit: () => post("admin/rules/delete", { filter }),
+    submit: () => post("admin/rules/delete", { filter, expected: text }),
     done: () => "Deleted the rule.",
     warnings: ({ warnings }) => warnings,
   };

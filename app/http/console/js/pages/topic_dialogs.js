@@ -36,7 +36,7 @@ export function createTopic() {
   };
 }
 
-export function addPartitions({ name, partitions }) {
+export function addPartitions({ name, id, partitions }) {
   return {
     title: `Add partitions to ${name}`,
     label: "Add partitions",
@@ -52,16 +52,19 @@ export function addPartitions({ name, partitions }) {
         required: true,
       },
     ],
-    submit: (values) => post("admin/topics/alter", { name, partitions: Number(values.partitions) }),
+    submit: (values) =>
+      post("admin/topics/alter", { name, id, partitions: Number(values.partitions) }),
     done: (values) => `The topic now has ${values.partitions} partitions.`,
   };
 }
 
-export function editSetting({ name }, setting) {
+export function editSetting({ name, id }, setting) {
   const alter = ({ source, value }, dry_run) =>
     post("admin/topics/alter", {
       name,
+      id,
       settings: { [setting.name]: source === "topic" ? value : null },
+      expected: { [setting.name]: setting.source === "topic" ? setting.value : null },
       dry_run,
     });
   return {
@@ -91,7 +94,7 @@ export function editSetting({ name }, setting) {
   };
 }
 
-export function deleteTopic({ name, partitions, mqtt_filters }) {
+export function deleteTopic({ name, id, partitions, mqtt_filters }) {
   const records = sum(partitions, (one) => difference(one.high_watermark, one.log_start));
   const amount =
     records === null
@@ -107,7 +110,7 @@ export function deleteTopic({ name, partitions, mqtt_filters }) {
       mqtt_filters?.length > 0 && " MQTT sessions lose the messages that they have not received.",
     ],
     submit: async () => {
-      await post("admin/topics/delete", { name });
+      await post("admin/topics/delete", { name, id });
       location.hash = link("/topics");
     },
     done: () => `Deleted the topic \`${name}\`.`,

@@ -1,7 +1,7 @@
 // The users that log in with a password.
 
 import { post } from "../api.js";
-import { sessionQuery } from "../cluster.js";
+import { may, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { spelled } from "../names.js";
 import { link } from "../router.js";
@@ -14,7 +14,7 @@ export function usersPage() {
   return listPage({
     title: "Users",
     text: "One password serves Kafka, MQTT and this console. Clients with a certificate or a token need no entry.",
-    actions: action("create", "Create user", () => setPassword(null), "primary"),
+    actions: may("alter") && action("create", "Create user", () => setPassword(null), "primary"),
     noun: "user",
     source,
     rows: source.data?.users,
@@ -33,7 +33,7 @@ export function usersPage() {
         title: "Rights",
         cell: ({ name }) => h("a", { href: link("/acls", { user: name }) }, "ACLs"),
       },
-      ...actionColumn(({ name }) => [
+      ...actionColumn(may("alter"), ({ name }) => [
         ["edit", `Change the password of ${spelled(name)}`, () => setPassword(name)],
         ["delete", `Delete ${spelled(name)}`, () => deleteUser(name)],
       ]),
@@ -71,7 +71,13 @@ function setPassword(existing) {
     ],
     submit: ({ name, password, repeated, grace }) => {
       if (password !== repeated) throw new Error("The passwords differ.");
-      return post("admin/users/set", { name, password, grace: grace || null, is_new: isNew });
+      return post("admin/users/set", {
+        name,
+        password,
+        grace: grace || null,
+        is_new: isNew,
+        must_exist: !isNew,
+      });
     },
     done: ({ name }) =>
       `${isNew ? "Created" : "Changed the password of"} the user \`${spelled(name)}\`.`,
@@ -84,11 +90,7 @@ function deleteUser(name) {
     label: "Delete",
     isDangerous: true,
     confirm: name,
-    text: [
-      "Its connections are closed. Its ACLs and quotas remain.",
-      ownUserNote(name),
-      ownUserNote(name) && " Make sure that another user can administer the cluster.",
-    ],
+    text: ["Its connections are closed. Its ACLs and quotas remain.", ownUserNote(name)],
     submit: () => post("admin/users/delete", { name }),
     done: () => `Deleted the user \`${spelled(name)}\`.`,
   };

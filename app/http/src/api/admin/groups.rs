@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use highwater_client::admin::reset::{self, StartPosition};
+use highwater_client::admin::{Expected, dead_letters};
 use highwater_client::kafka::{Client, OffsetSpec};
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,8 @@ pub(super) struct Reset {
     topic: String,
     /// By partition. They are not planned again, so exactly the previewed offsets are committed.
     offsets: BTreeMap<i32, i64>,
+    /// The committed offsets that the group must have, which must then exist.
+    expected: Option<BTreeMap<i32, Expected<i64>>>,
 }
 
 #[derive(Serialize)]
@@ -41,6 +44,11 @@ pub(super) fn retrying(client: &mut Client, input: Named) -> Outcome {
         "retrying",
         client.share_offsets(&input.name)?.retrying_total(),
     )
+}
+
+/// Why the topic `name` does not take dead letters, if so.
+pub(super) fn dead_letters(client: &mut Client, input: Named) -> Outcome {
+    respond_with_field("problem", dead_letters::problem(client, &input.name))
 }
 
 pub(super) fn plan_reset(client: &mut Client, input: PlanReset) -> Outcome {
@@ -78,6 +86,17 @@ pub(super) fn plan_reset(client: &mut Client, input: PlanReset) -> Outcome {
 
 pub(super) fn reset(client: &mut Client, input: Reset) -> Outcome {
     let group = client.group(&input.group)?;
+    if let Some(expected) = &input.expected {
+        let exists = !group.is_missing();
+        Expected::Exactly(Some(())).check(
+            format!("The group `{}`", input.group),
+            exists.then_some(&()),
+        )?;
+        for (partition, expected) in expected {
+            let committed = group.committed.get(&(input.topic.clone(), *partition));
+            expected.check(format!("The offset in partition {partition}"), committed)?;
+        }
+    }
     // A commit succeeds or fails for each partition, so an unknown one is rejected before.
     let partitions = Vec::from_iter(input.offsets.keys().copied());
     let (cluster, topic) = &client.topic(&input.topic, false)?;

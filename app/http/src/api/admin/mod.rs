@@ -52,6 +52,7 @@ pub(crate) fn routes() -> Router<AppState> {
         ("topics/delete", change(topics::delete)),
         ("groups/reset-plan", read(groups::plan_reset)),
         ("groups/retrying", read(groups::retrying)),
+        ("groups/dead-letters", read(groups::dead_letters)),
         ("groups/reset", change(groups::reset)),
         ("groups/delete", change(groups::delete)),
         ("clients", read(clients::list)),
@@ -156,6 +157,8 @@ impl From<ClientError> for ApiError {
         }
         let status = if error.is_denied() {
             StatusCode::FORBIDDEN
+        } else if error.is_conflict() {
+            StatusCode::CONFLICT
         } else if error.is_unknown_topic() {
             StatusCode::NOT_FOUND
         } else if error.may_have_written() {
@@ -181,6 +184,7 @@ impl From<AdminError> for ApiError {
             AdminError::UnknownRule(_) => StatusCode::NOT_FOUND,
             AdminError::RulesNotApplied(_) => StatusCode::GATEWAY_TIMEOUT,
             AdminError::GroupNotEmpty { .. }
+            | AdminError::Changed { .. }
             | AdminError::BridgeExists(_)
             | AdminError::BridgeNotBlocked(_)
             | AdminError::UnknownBridge(_) => StatusCode::CONFLICT,

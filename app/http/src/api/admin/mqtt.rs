@@ -2,12 +2,12 @@
 
 use axum::extract::State;
 use highwater_client::admin::bridges::{self, definitions, name_of};
-use highwater_client::admin::mapping;
+use highwater_client::admin::{AdminError, Expected, mapping};
 use highwater_client::kafka::Client;
 use highwater_metadata::mapping::{MESSAGES_TOPIC, Rule, Rules};
 use serde::{Deserialize, Serialize};
 
-use super::{Empty, Named, Outcome, done, invalid, respond, respond_with_field, run};
+use super::{Empty, Outcome, done, invalid, respond, respond_with_field, run};
 use crate::{AppState, User};
 
 #[derive(Deserialize)]
@@ -21,12 +21,18 @@ pub(super) struct SetRule {
     #[serde(default)]
     hashed_levels: Vec<u32>,
     position: Option<u16>,
+    /// The text that the replaced rule must have, as it is listed.
+    #[serde(default)]
+    expected: Expected<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DeleteRule {
     filter: String,
+    /// The text that it must have, as it is listed.
+    #[serde(default)]
+    expected: Expected<String>,
 }
 
 #[derive(Deserialize)]
@@ -38,6 +44,18 @@ pub(super) struct SetBridge {
     is_new: bool,
     #[serde(default)]
     dry_run: bool,
+    /// The definition that the replaced bridge must have, as it is listed.
+    #[serde(default)]
+    expected: Expected<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DeleteBridge {
+    name: String,
+    /// The definition that it must have, as it is listed.
+    #[serde(default)]
+    expected: Expected<String>,
 }
 
 #[derive(Serialize)]
@@ -49,6 +67,7 @@ struct RuleList<'a> {
 
 #[derive(Serialize)]
 struct ListedRule<'a> {
+    text: String,
     filter: &'a str,
     topic: String,
     expose: bool,
@@ -81,6 +100,7 @@ pub(super) fn rules(client: &mut Client, _: Empty) -> Outcome {
     let status = client.mapping(None)?;
     let rules: Rules = status.active.parse().map_err(invalid)?;
     let rules = rules.as_slice().iter().map(|it| ListedRule {
+        text: it.to_string(),
         filter: it.filter(),
         topic: it.topic().to_string(),
         expose: it.exposed_as().is_some(),
@@ -100,7 +120,12 @@ pub(super) fn set_rule(client: &mut Client, input: SetRule) -> Outcome {
     } else {
         Rule::store(&input.filter, &input.topic, &input.hashed_levels)
     };
-    let ((position, _), applied) = mapping::set(client, &rule.map_err(invalid)?, input.position)?;
+    let ((position, _), applied) = mapping::set(
+        client,
+        &rule.map_err(invalid)?,
+        input.position,
+        &input.expected,
+    )?;
     respond(AddedRule {
         position,
         warnings: applied.warnings,
@@ -108,7 +133,7 @@ pub(super) fn set_rule(client: &mut Client, input: SetRule) -> Outcome {
 }
 
 pub(super) fn delete_rule(client: &mut Client, input: DeleteRule) -> Outcome {
-    let applied = mapping::delete(client, &[input.filter])?;
+    let applied = mapping::delete(client, &[input.filter], &input.expected)?;
     respond_with_field("warnings", applied.warnings)
 }
 
@@ -140,7 +165,10 @@ pub(super) async fn bridges(State(state): State<AppState>, user: User) -> Outcom
 }
 
 pub(super) fn set_bridge(client: &mut Client, input: SetBridge) -> Outcome {
-    let change = |client: &mut Client| bridges::with(client, &input.definition, input.is_new);
+    let change = |client: &mut Client| {
+        check_bridge(client, name_of(&input.definition), &input.expected)?;
+        bridges::with(client, &input.definition, input.is_new)
+    };
     if input.dry_run {
         return respond_with_field("losses", bridges::losses(client, change)?);
     }
@@ -148,7 +176,22 @@ pub(super) fn set_bridge(client: &mut Client, input: SetBridge) -> Outcome {
     done()
 }
 
-pub(super) fn delete_bridge(client: &mut Client, Named { name }: Named) -> Outcome {
-    bridges::apply(client, |client| bridges::without(client, &name))?;
+pub(super) fn delete_bridge(client: &mut Client, input: DeleteBridge) -> Outcome {
+    bridges::apply(client, |client| {
+        check_bridge(client, &input.name, &input.expected)?;
+        bridges::without(client, &input.name)
+    })?;
     done()
+}
+
+fn check_bridge(
+    client: &mut Client,
+    name: &str,
+    expected: &Expected<String>,
+) -> Result<(), AdminError> {
+    let all = definitions(client)?;
+    expected.check(
+        format!("The bridge `{name}`"),
+        all.iter().find(|text| name_of(text) == name),
+    )
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use highwater_client::admin::acl::{self, Operations, Resource};
-use highwater_client::admin::{credential_name, quota, user_name};
+use highwater_client::admin::{Expected, credential_name, quota, user_name};
 use highwater_client::kafka::Client;
 use highwater_client::units::{ByteRate, duration_ms};
 use highwater_metadata::acl::{Acl, Permission, ResourceType};
@@ -24,6 +24,9 @@ pub(super) struct SetUser {
     /// Whether to reject the name of an existing user.
     #[serde(default)]
     is_new: bool,
+    /// Whether to reject any other name.
+    #[serde(default)]
+    must_exist: bool,
 }
 
 /// An ACL in the syntax of `highwater acl`. A creation may list several operations.
@@ -43,6 +46,9 @@ pub(super) struct SetQuotas {
     entity: Vec<String>,
     /// `None` deletes the quota.
     quotas: BTreeMap<String, Option<String>>,
+    /// What these quotas must be, as they are listed.
+    #[serde(default)]
+    expected: BTreeMap<String, Expected<String>>,
 }
 
 #[derive(Serialize)]
@@ -87,13 +93,24 @@ pub(super) fn set_user(client: &mut Client, input: SetUser) -> Outcome {
             "The user `{name}` exists. Change its password instead."
         )));
     }
+    if input.must_exist {
+        Expected::Exactly(Some(()))
+            .check(format!("The user `{name}`"), existing.as_ref().map(|_| &()))?;
+    }
+    let exists = (input.is_new || input.must_exist).then_some(input.must_exist);
     // A new password is not hashed with fewer iterations than the old one.
     let iterations = existing
         .into_iter()
         .flatten()
         .filter_map(|it| u16::try_from(it.1).ok());
     let iterations = iterations.fold(Credential::ITERATIONS_MIN as u16, u16::max);
-    client.set_password(&name, &input.password, iterations, grace_ms.cast_unsigned())?;
+    client.set_password(
+        &name,
+        &input.password,
+        iterations,
+        grace_ms.cast_unsigned(),
+        exists,
+    )?;
     done()
 }
 
@@ -160,7 +177,15 @@ pub(super) fn set_quotas(client: &mut Client, input: SetQuotas) -> Outcome {
         let key = key.ok_or_else(|| invalid(format!("There is no quota `{name}`.")))?;
         changes.push((key, text.map(|it| quota_value(key, &it)).transpose()?));
     }
-    client.alter_quotas(&entity, &changes)?;
+    let mut present = None;
+    if !input.expected.is_empty() {
+        let values = present.insert(client.quotas()?.remove(&entity).unwrap_or_default());
+        for (key, expected) in &input.expected {
+            let shown = values.get(key).map(|value| quota::shown(key, *value));
+            expected.check(format!("The quota `{key}` of {entity}"), shown.as_ref())?;
+        }
+    }
+    client.alter_quotas_if(&entity, &changes, present.as_ref())?;
     done()
 }
 

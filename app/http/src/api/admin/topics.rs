@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use highwater_client::kafka::{Client, ConfigResource, NewTopic};
 use highwater_client::units::setting::to_plain;
 use highwater_metadata::settings::topic_key;
+use highwater_types::TopicId;
 use serde::Deserialize;
 
-use super::{Named, Outcome, done, invalid, losses};
+use super::{Outcome, conflict, done, invalid, losses};
 use crate::ApiError;
 
 #[derive(Deserialize)]
@@ -30,6 +31,18 @@ pub(super) struct Alter {
     settings: BTreeMap<String, Option<String>>,
     #[serde(default)]
     dry_run: bool,
+    /// The id that the topic must have.
+    id: Option<String>,
+    /// The topic's own values that the changed settings must have.
+    #[serde(default)]
+    expected: BTreeMap<String, Option<String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Delete {
+    name: String,
+    id: Option<String>,
 }
 
 pub(super) fn create(client: &mut Client, input: Create) -> Outcome {
@@ -48,6 +61,9 @@ pub(super) fn create(client: &mut Client, input: Create) -> Outcome {
 }
 
 pub(super) fn alter(client: &mut Client, input: Alter) -> Outcome {
+    if let Some(id) = input.id {
+        check_id(client, &input.name, id)?;
+    }
     let mut changes = Vec::new();
     for (key, value) in input.settings {
         topic_key(&key).map_err(invalid)?;
@@ -61,7 +77,11 @@ pub(super) fn alter(client: &mut Client, input: Alter) -> Outcome {
         return losses(client, Some(&input.name), &changes);
     }
     if !changes.is_empty() {
-        client.alter_configs(ConfigResource::Topic(&input.name), &changes)?;
+        client.compare_and_set(
+            ConfigResource::Topic(&input.name),
+            &changes,
+            &input.expected,
+        )?;
     }
     if let Some(count) = input.partitions {
         client.create_partitions(&input.name, count)?;
@@ -69,9 +89,26 @@ pub(super) fn alter(client: &mut Client, input: Alter) -> Outcome {
     done()
 }
 
-pub(super) fn delete(client: &mut Client, Named { name }: Named) -> Outcome {
-    client.delete_topic(&name)?;
+pub(super) fn delete(client: &mut Client, Delete { name, id }: Delete) -> Outcome {
+    match id {
+        Some(id) => {
+            let id = check_id(client, &name, id)?;
+            client.delete_topic_by_id(&name, id)?;
+        }
+        None => client.delete_topic(&name)?,
+    }
     done()
+}
+
+/// Returns the id of the topic `name`, which must be `expected`.
+fn check_id(client: &mut Client, name: &str, expected: String) -> Result<TopicId, ApiError> {
+    let id = TopicId(client.topic(name, false)?.1.id.into_bytes());
+    if id.kafka_text() != expected {
+        return Err(conflict(format!(
+            "The topic `{name}` was deleted and created again, so nothing was changed."
+        )));
+    }
+    Ok(id)
 }
 
 fn plain(key: &str, value: &str) -> Result<String, ApiError> {
