@@ -2,7 +2,7 @@
 //!
 //! raft-rs panics when a message contradicts its log, and draws election timeouts from system
 //! randomness. [`Raft::is_acceptable`] filters out such messages, and [`Raft::override_election_timeout`]
-//! overrides the timeouts. `docs/adr/0013-metadata-quorum.md` describes how each problem was found.
+//! overrides the timeouts. `docs/adr/0013-metadata-quorum.md` lists these pitfalls.
 
 mod convert;
 mod storage;
