@@ -52,6 +52,14 @@ def test_keys_select_the_records_of_a_topic(launcher):
     same([payload["n"] for payload in payloads(rows)], [number for number in expected if number % 50 == 3], "the rows of HTTP")
 
 
+def test_the_user_properties_are_those_that_a_subscriber_gets(launcher):
+    (node,) = start(launcher)
+    node.cli("pub", "plant/1", "x", "-q", 1, "-H", "mqtt.own=1")
+    produce(node.bootstrap, MQTT, [{"key": "plant/1", "value": "y", "headers": {"mqtt.response-topic": "back", "unit": "K"}}])
+    equal([row["user_properties"] for row in node.rows("history", "plant/1")],
+          [[{"key": "mqtt.own", "value": "1"}], [{"key": "unit", "value": "K"}]], "the properties")
+
+
 def test_a_lost_partition_or_broker_is_an_error_and_never_a_short_file(launcher):
     node, *_ = start(launcher, 3, faults=True)
     node.cli("topic", "create", "rows", "-p", 3, "-r", 1)

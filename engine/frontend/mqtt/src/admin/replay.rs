@@ -7,6 +7,7 @@ use highwater_broker::access::{BROWSER_CLIENT_ID, BrowseError, ReadFailure, Rout
 use highwater_metadata::acl::Identity;
 use highwater_protocol_admin::history::HistoryEntry;
 use highwater_protocol_mqtt::topic;
+use highwater_record::HeadersBuilder;
 use highwater_runtime::task::LocalBoxFuture;
 use highwater_types::{Offset, TopicIdPartition};
 
@@ -116,6 +117,7 @@ impl StoredMessages<'_> {
             let frames = records
                 .frames()
                 .take_while(|frame| frame.offset < offsets.end);
+            let mut properties = HeadersBuilder::default();
             for (offset, message) in mapper.messages(frames) {
                 let client = ((self.who, BROWSER_CLIENT_ID), &has_logged);
                 let is_wanted = self
@@ -126,14 +128,21 @@ impl StoredMessages<'_> {
                         .acls
                         .may_receive(client, message.topic, partition.topic)
                     && !has_expired(broker, &message);
+                if !is_wanted {
+                    continue;
+                }
+                properties.start(&[]);
+                message.visit_user_properties(|name, value| {
+                    properties.push(&[name.as_bytes()], value.as_bytes())
+                });
                 let entry = HistoryEntry {
                     offset,
                     timestamp: message.timestamp,
                     name: Some(message.topic.as_bytes()),
                     value: Some(message.payload),
-                    headers: message.headers,
+                    headers: properties.finish(),
                 };
-                if is_wanted && visit(entry).is_break() {
+                if visit(entry).is_break() {
                     return Ok(offset.plus(1));
                 }
             }

@@ -243,6 +243,12 @@ impl<'a> Message<'a> {
             fields.correlation_data.map(Property::CorrelationData),
         ];
         properties.iter().flatten().for_each(|it| it.encode(out));
+        self.visit_user_properties(|name, value| Property::UserProperty(name, value).encode(out))
+    }
+
+    /// Passes the user properties that a subscriber gets to `visit`. Returns the number of headers that
+    /// cannot be one.
+    pub(crate) fn visit_user_properties(&self, mut visit: impl FnMut(&str, &str)) -> u64 {
         let (mut kept, mut dropped) = (0, 0);
         for (name, value) in self.user_headers() {
             let restored = (name.strip_prefix(ESCAPED_PREFIX))
@@ -251,7 +257,7 @@ impl<'a> Message<'a> {
             let name = name.filter(|it| !it.starts_with(REPLAY_PROPERTY_PREFIX));
             match name.zip(value.and_then(as_property_text)) {
                 Some((name, value)) if kept < USER_PROPERTIES_MAX => {
-                    Property::UserProperty(name, value).encode(out);
+                    visit(name, value);
                     kept += 1;
                 }
                 _ => dropped += 1,
