@@ -59,10 +59,13 @@ pub fn backlog(session: &SessionDescription) -> Option<String> {
 #[must_use]
 pub fn of_session(session: &SessionDescription) -> Vec<String> {
     let client_id = &session.client_id;
-    let own = backlog(session)
-        .map(|text| format!("Client {client_id:?} never receives its backlog of {text}."));
     let shared = (session.subscriptions.iter())
         .filter(|(filter, qos)| filter.starts_with("$share/") && *qos > 0);
+    // A shared subscription makes every backlog inexact.
+    let has_own =
+        session.backlog + u64::from(session.in_flight_count) > 0 || shared.clone().next().is_none();
+    let own = (backlog(session).filter(|_| has_own))
+        .map(|text| format!("Client {client_id:?} never receives its backlog of {text}."));
     let shared = shared.map(|(filter, _)| {
         format!("If client {client_id:?} is the last member of {filter:?}, the messages that wait there are never delivered.")
     });

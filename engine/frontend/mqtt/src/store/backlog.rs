@@ -193,8 +193,10 @@ impl Counted {
             .zip(Progress::decode(&session.progress).ok());
         let is_decoded = decoded.is_some();
         let (subscriptions, progress) = decoded.unwrap_or_default();
-        let is_own =
-            |subscription: &StoredSubscription| matches!(subscription.source, Source::Log(_));
+        let is_own = |subscription: &StoredSubscription| {
+            matches!(subscription.source, Source::Log(_))
+                || subscription.options.qos == QoS::AtMostOnce
+        };
         let is_backlog_exact = is_decoded && subscriptions.iter().all(is_own);
         let granted = |it: &StoredSubscription| (it.filter.to_string(), it.options.qos.level());
         let references = progress.in_flight.iter();
