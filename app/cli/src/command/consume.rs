@@ -47,7 +47,8 @@ pipe counts as flushed, so use -n instead of `| head`. On SIGINT, SIGTERM or a c
 command commits, leaves the group and exits with 0.
 
 With --share, a record is likewise accepted only after it has been flushed. A new share group starts
-at the end, unless `highwater group alter GROUP -c share.auto.offset.reset=earliest` was run before.";
+at the end, unless `highwater group alter GROUP -c share.auto.offset.reset=earliest` was run before.
+It also gets aborted records, unless the group has share.isolation.level=read_committed.";
 
 /// Arguments of `consume`.
 #[derive(Args)]
@@ -93,7 +94,7 @@ pub struct ConsumeArgs {
     /// Exit on reaching the end offsets as of the start of the command.
     #[arg(short, long)]
     exit: bool,
-    /// Read with isolation.level=read_committed, which is the default: skip aborted records, and treat
+    /// Read with isolation.level=read_committed, the default without --share: skip aborted records, and treat
     /// the start of the oldest open transaction (the last stable offset) as the end of a partition.
     #[arg(long, conflicts_with = "uncommitted")]
     committed: bool,

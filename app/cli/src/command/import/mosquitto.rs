@@ -215,7 +215,7 @@ fn print_notes(plan: &Plan<'_>, target: &Target) -> Result<(), Failure> {
     {
         writeln!(
             out,
-            "Every message is now kept on disk for seven days, and waits that long for an offline client.\n\
+            "Every message is now kept on disk for seven days, and longer if an offline client waits for it.\n\
              For less, set log.retention.ms, for example to \"1d\", in {settings_file}."
         )?;
     }
