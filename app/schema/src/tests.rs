@@ -247,7 +247,10 @@ fn a_sparkplug_metric_has_the_name_and_the_sign_of_its_last_birth() {
     }
     struct Stored;
     impl Lookup for Stored {
-        fn get(&mut self, _: &str) -> Result<Vec<u8>, LookupError> {
+        fn get(&mut self, path: &str) -> Result<Vec<u8>, LookupError> {
+            if path.starts_with("/usable") {
+                return Ok(b"true".to_vec());
+            }
             Err(LookupError::Unusable("it is gone".to_owned()))
         }
 
