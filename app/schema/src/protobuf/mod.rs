@@ -4,7 +4,6 @@
 //! both forms of a schema have the same canonical text.
 
 mod compare;
-mod imports;
 mod print;
 mod record;
 mod size;
@@ -153,12 +152,7 @@ impl FileResolver for Resolver {
         if let Ok(file) = GoogleFileResolver::new().open_file(name) {
             return Ok(file);
         }
-        let text = self
-            .sources
-            .0
-            .get(name)
-            .cloned()
-            .or_else(|| imports::text_of(name));
+        let text = self.sources.0.get(name).cloned().or_else(|| built_in(name));
         let text = text.ok_or_else(|| protox::Error::file_not_found(name))?;
         let memory = self.memory.get() + memory_of(&text).map_err(protox::Error::new)?;
         self.memory.set(memory);
@@ -173,4 +167,13 @@ impl FileResolver for Resolver {
         descriptor.source_code_info = None;
         Ok(File::from_file_descriptor_proto(descriptor))
     }
+}
+
+/// The text of the file `path`, if clients import it without a reference.
+fn built_in(path: &str) -> Option<String> {
+    let mut files = include_str!("imports.txt").split("\n== ").skip(1);
+    let (_, body) =
+        files.find_map(|file| file.split_once('\n').filter(|(name, _)| *name == path))?;
+    let package = path.rsplit_once('/')?.0.replace('/', ".");
+    Some(format!("syntax = \"proto3\"; package {package}; {body}"))
 }
