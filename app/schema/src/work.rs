@@ -1,5 +1,6 @@
 //! The budget of a recursive job on schemas, and the failures of such a job.
 
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 
@@ -75,78 +76,76 @@ impl Display for Mismatch {
 /// Counts the steps and the depth of one job. Once it has given up, every further step fails.
 #[derive(Default)]
 pub(crate) struct Work {
-    steps: usize,
-    depth: usize,
-    given_up: Option<String>,
+    steps: Cell<usize>,
+    depth: Cell<usize>,
+    given_up: OnceCell<String>,
 }
 
 impl Work {
+    /// The outcome of `job`. A negation may have turned a step that gave up into a success.
+    pub(crate) fn run(job: impl FnOnce(&Self) -> Checked) -> Result<(), String> {
+        let work = Self::default();
+        let result = job(&work).map_err(|mismatch| mismatch.to_string());
+        work.given_up.into_inner().map_or(result, Err)
+    }
+
     /// Counts `steps`.
-    pub(crate) fn spend(&mut self, steps: usize) -> Checked {
-        self.steps = self.steps.saturating_add(steps);
-        if self.steps > STEPS_MAX {
+    pub(crate) fn spend(&self, steps: usize) -> Checked {
+        self.steps.update(|spent| spent.saturating_add(steps));
+        if self.steps.get() > STEPS_MAX {
             return self.give_up(|| format!("the check takes more than {STEPS_MAX} steps"));
         }
         Ok(())
     }
 
-    /// Counts a step one level further down. After `Ok`, call [`Work::leave`].
-    pub(crate) fn enter(&mut self) -> Checked {
+    /// Counts a step one level further down, where the job stays until the result is dropped.
+    pub(crate) fn enter(&self) -> Checked<Level<'_>> {
         self.spend(1)?;
-        if self.depth == WORK_DEPTH_MAX {
+        if self.depth.get() == WORK_DEPTH_MAX {
             return self.give_up(|| format!("the nesting is deeper than {WORK_DEPTH_MAX} levels"));
         }
-        self.depth += 1;
-        Ok(())
-    }
-
-    pub(crate) fn leave(&mut self) {
-        self.depth -= 1;
+        self.depth.update(|depth| depth + 1);
+        Ok(Level(self))
     }
 
     /// Ends the job without an answer, for the reason in the clause `why`.
-    pub(crate) fn give_up<T>(&mut self, why: impl FnOnce() -> String) -> Checked<T> {
-        self.given_up.get_or_insert_with(why);
-        self.steps = STEPS_MAX;
+    pub(crate) fn give_up<T>(&self, why: impl FnOnce() -> String) -> Checked<T> {
+        self.given_up.get_or_init(why);
+        self.steps.set(STEPS_MAX);
         mismatch("")
-    }
-
-    /// The outcome of the job. A negation may have turned a step that gave up into a success.
-    pub(crate) fn finish<T>(&mut self, result: Checked<T>) -> Result<T, String> {
-        match self.given_up.take() {
-            Some(why) => Err(why),
-            None => result.map_err(|mismatch| mismatch.to_string()),
-        }
     }
 }
 
-/// The claims that a comparison of recursive schemas has proved, or is proving. A claim holds if it
-/// follows from itself; if it fails, so may all that were proved with it.
+/// One level of a job's depth.
+#[must_use]
+pub(crate) struct Level<'a>(&'a Work);
+
+impl Drop for Level<'_> {
+    fn drop(&mut self) {
+        self.0.depth.update(|depth| depth - 1);
+    }
+}
+
+/// The claims that a comparison of recursive schemas has proved, or is proving.
+#[derive(Default)]
 pub(crate) struct Assumptions<K> {
-    set: BTreeSet<K>,
-    order: Vec<K>,
+    set: RefCell<BTreeSet<K>>,
+    order: RefCell<Vec<K>>,
 }
 
 impl<K: Ord + Clone> Assumptions<K> {
-    pub(crate) fn new() -> Self {
-        Self {
-            set: BTreeSet::new(),
-            order: Vec::new(),
+    /// Runs `proof` unless `claim` is assumed already. A claim holds if it follows from itself; if it
+    /// fails, so may all that were proved with it.
+    pub(crate) fn prove(&self, claim: K, proof: impl FnOnce() -> Checked) -> Checked {
+        if !self.set.borrow_mut().insert(claim.clone()) {
+            return Ok(());
         }
-    }
-
-    /// Returns `None` if `claim` is assumed already, and otherwise a mark for [`Assumptions::retract`].
-    pub(crate) fn assume(&mut self, claim: K) -> Option<usize> {
-        self.set.insert(claim.clone()).then(|| {
-            self.order.push(claim);
-            self.order.len() - 1
+        let start = self.order.borrow().len();
+        self.order.borrow_mut().push(claim);
+        proof().inspect_err(|_| {
+            for claim in self.order.borrow_mut().drain(start..) {
+                self.set.borrow_mut().remove(&claim);
+            }
         })
-    }
-
-    /// Removes the claim of `mark`, and all later ones.
-    pub(crate) fn retract(&mut self, mark: usize) {
-        for claim in self.order.drain(mark..) {
-            self.set.remove(&claim);
-        }
     }
 }

@@ -8,13 +8,8 @@ use crate::work::{Checked, Mismatch, Work, at, brief, mismatch};
 
 impl AvroSchema {
     pub(crate) fn encode(&self, document: &Value, out: &mut Vec<u8>) -> Result<(), String> {
-        let mut encoding = Encoding {
-            types: &self.types,
-            out,
-            work: Work::default(),
-        };
-        let result = encoding.value(self.root, document, Origin::Document);
-        encoding.work.finish(result)
+        let types = &self.types;
+        Work::run(|work| Encoding { types, out, work }.value(self.root, document, Origin::Document))
     }
 }
 
@@ -36,18 +31,12 @@ enum Origin {
 struct Encoding<'a> {
     types: &'a [Type],
     out: &'a mut Vec<u8>,
-    work: Work,
+    work: &'a Work,
 }
 
 impl Encoding<'_> {
     fn value(&mut self, id: TypeId, value: &Value, origin: Origin) -> Checked {
-        self.work.enter()?;
-        let result = self.put(id, value, origin);
-        self.work.leave();
-        result
-    }
-
-    fn put(&mut self, id: TypeId, value: &Value, origin: Origin) -> Checked {
+        let _level = self.work.enter()?;
         let expected = &self.types[id];
         match (expected, value) {
             (Type::Union(branches, shared), _) => self.union((branches, shared), value, origin),

@@ -7,14 +7,15 @@ use crate::work::{Assumptions, Checked, Work, at, brief, mismatch};
 
 impl AvroSchema {
     pub(crate) fn can_read(&self, writer: &Self) -> Result<(), String> {
-        let mut resolution = Resolution {
-            reader: &self.types,
-            writer: &writer.types,
-            assumed: Assumptions::new(),
-            work: Work::default(),
-        };
-        let result = resolution.check(self.root, writer.root);
-        resolution.work.finish(result)
+        Work::run(|work| {
+            let resolution = Resolution {
+                reader: &self.types,
+                writer: &writer.types,
+                assumed: Assumptions::default(),
+                work,
+            };
+            resolution.check(self.root, writer.root)
+        })
     }
 }
 
@@ -22,23 +23,17 @@ struct Resolution<'a> {
     reader: &'a [Type],
     writer: &'a [Type],
     assumed: Assumptions<(TypeId, TypeId)>,
-    work: Work,
+    work: &'a Work,
 }
 
 impl Resolution<'_> {
-    fn check(&mut self, reader: TypeId, writer: TypeId) -> Checked {
-        self.work.enter()?;
-        let result = match self.assumed.assume((reader, writer)) {
-            Some(mark) => {
-                (self.compare(reader, writer)).inspect_err(|_| self.assumed.retract(mark))
-            }
-            None => Ok(()),
-        };
-        self.work.leave();
-        result
+    fn check(&self, reader: TypeId, writer: TypeId) -> Checked {
+        let _level = self.work.enter()?;
+        let proof = || self.compare(reader, writer);
+        self.assumed.prove((reader, writer), proof)
     }
 
-    fn compare(&mut self, reader_id: TypeId, writer_id: TypeId) -> Checked {
+    fn compare(&self, reader_id: TypeId, writer_id: TypeId) -> Checked {
         let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
         match (reader, writer) {
             (_, Type::Union(branches, _)) => {
@@ -86,7 +81,7 @@ impl Resolution<'_> {
         }
     }
 
-    fn any_branch(&mut self, branches: &[TypeId], writer_id: TypeId) -> Checked {
+    fn any_branch(&self, branches: &[TypeId], writer_id: TypeId) -> Checked {
         let (writer, mut failure) = (&self.writer[writer_id], None);
         for branch in branches {
             if self.matches(&self.reader[*branch], writer)? {
@@ -103,7 +98,7 @@ impl Resolution<'_> {
     }
 
     /// Whether the kinds and the names match, whatever the types contain.
-    fn matches(&mut self, reader: &Type, writer: &Type) -> Checked<bool> {
+    fn matches(&self, reader: &Type, writer: &Type) -> Checked<bool> {
         self.work.spend(1)?;
         Ok(match (reader, writer) {
             (Type::Record(reader, _), Type::Record(writer, _))
@@ -121,7 +116,7 @@ impl Resolution<'_> {
         })
     }
 
-    fn fields(&mut self, reader: &[Field], writer: &[Field]) -> Checked {
+    fn fields(&self, reader: &[Field], writer: &[Field]) -> Checked {
         self.work.spend(writer.len())?;
         let written = BTreeMap::from_iter(writer.iter().map(|field| (&field.name, field.type_id)));
         for field in reader {

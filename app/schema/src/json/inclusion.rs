@@ -26,20 +26,21 @@ const UNCHANGED: [(&[&str], Types); 10] = [
 
 impl JsonSchema {
     pub(crate) fn can_read(&self, writer: &Self) -> Result<(), String> {
-        let mut inclusion = Inclusion {
-            reader: &self.nodes,
-            writer: &writer.nodes,
-            included: Assumptions::new(),
-            equal: Assumptions::new(),
-            work: Work::default(),
-        };
-        let result = inclusion.includes_all_of(self.root, [writer.root]);
-        inclusion.work.finish(result)
+        Work::run(|work| {
+            let inclusion = Inclusion {
+                reader: &self.nodes,
+                writer: &writer.nodes,
+                included: Assumptions::default(),
+                equal: Assumptions::default(),
+                work,
+            };
+            inclusion.includes_all_of(self.root, [writer.root])
+        })
     }
 }
 
 /// A set of the writer's documents: those of `types` that satisfy the own keywords of all `nodes`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Written {
     pub(super) nodes: Vec<NodeId>,
     pub(super) types: Types,
@@ -52,13 +53,13 @@ pub(super) struct Inclusion<'a> {
     pub(super) writer: &'a [Node],
     included: Assumptions<(NodeId, Written)>,
     equal: Assumptions<(NodeId, NodeId)>,
-    pub(super) work: Work,
+    pub(super) work: &'a Work,
 }
 
 impl<'a> Inclusion<'a> {
     /// Checks that `reader` accepts what satisfies all of the writer's subschemas `ids`.
     pub(super) fn includes_all_of(
-        &mut self,
+        &self,
         reader: NodeId,
         ids: impl IntoIterator<Item = NodeId>,
     ) -> Checked {
@@ -66,7 +67,7 @@ impl<'a> Inclusion<'a> {
         self.includes(reader, &written)
     }
 
-    pub(super) fn all_of(&mut self, ids: impl IntoIterator<Item = NodeId>) -> Checked<Written> {
+    pub(super) fn all_of(&self, ids: impl IntoIterator<Item = NodeId>) -> Checked<Written> {
         let all = Written {
             nodes: Vec::new(),
             types: types::ALL,
@@ -75,7 +76,7 @@ impl<'a> Inclusion<'a> {
         self.narrowed(all, Vec::from_iter(ids))
     }
 
-    fn narrowed(&mut self, mut written: Written, mut ids: Vec<NodeId>) -> Checked<Written> {
+    fn narrowed(&self, mut written: Written, mut ids: Vec<NodeId>) -> Checked<Written> {
         let mut seen = written.nodes.clone();
         while let Some(id) = ids.pop() {
             self.work.spend(1 + seen.len())?;
@@ -107,23 +108,17 @@ impl<'a> Inclusion<'a> {
         written.nodes.iter().map(move |id| &nodes[*id])
     }
 
-    fn includes(&mut self, reader: NodeId, written: &Written) -> Checked {
+    fn includes(&self, reader: NodeId, written: &Written) -> Checked {
         if written.types == 0 || self.reader[reader].keywords.is_empty() {
             return Ok(());
         }
         self.work.spend(written.nodes.len())?;
-        self.work.enter()?;
-        let result = match self.included.assume((reader, written.clone())) {
-            Some(mark) => {
-                (self.prove(reader, written)).inspect_err(|_| self.included.retract(mark))
-            }
-            None => Ok(()),
-        };
-        self.work.leave();
-        result
+        let _level = self.work.enter()?;
+        let proof = || self.prove(reader, written);
+        self.included.prove((reader, written.clone()), proof)
     }
 
-    fn prove(&mut self, id: NodeId, written: &Written) -> Checked {
+    fn prove(&self, id: NodeId, written: &Written) -> Checked {
         if written
             .nodes
             .iter()
@@ -132,8 +127,8 @@ impl<'a> Inclusion<'a> {
             return Ok(());
         }
         if let Some(values) = self.values_of(written)? {
-            let (nodes, work) = (self.reader, &mut self.work);
-            let mut validation = Validation { nodes, work };
+            let (nodes, work) = (self.reader, self.work);
+            let validation = Validation { nodes, work };
             return values
                 .iter()
                 .try_for_each(|value| validation.check(id, value));
@@ -153,7 +148,7 @@ impl<'a> Inclusion<'a> {
     }
 
     /// All documents of `written`, and maybe more, if an `enum` or a `const` lists them.
-    pub(super) fn values_of(&mut self, written: &Written) -> Checked<Option<Vec<&'a Value>>> {
+    pub(super) fn values_of(&self, written: &Written) -> Checked<Option<Vec<&'a Value>>> {
         let listed = |node: &'a Node| node.value("const").or(node.value("enum"))?.as_array();
         let Some(values) = self.nodes_of(written).find_map(listed) else {
             return Ok(None);
@@ -163,7 +158,7 @@ impl<'a> Inclusion<'a> {
         Ok(Some(values.iter().filter(is_allowed).collect()))
     }
 
-    fn keywords(&mut self, reader: &'a Node, written: &Written) -> Checked {
+    fn keywords(&self, reader: &'a Node, written: &Written) -> Checked {
         let excess = written.types & !reader.types();
         if reader.types() == 0 {
             return mismatch("the reader allows no value, and the writer does");
@@ -200,7 +195,7 @@ impl<'a> Inclusion<'a> {
             .try_for_each(|keyword| self.choice(reader, keyword, written))
     }
 
-    fn bounds(&mut self, reader: &Node, written: &Written) -> Checked {
+    fn bounds(&self, reader: &Node, written: &Written) -> Checked {
         for bound in BOUNDS
             .iter()
             .filter(|bound| bound.types & written.types != 0)
@@ -246,7 +241,7 @@ impl<'a> Inclusion<'a> {
         changed("multipleOf")
     }
 
-    fn arrays(&mut self, reader: &Node, written: &Written) -> Checked {
+    fn arrays(&self, reader: &Node, written: &Written) -> Checked {
         let is_unique = |node: &Node| node.value("uniqueItems") == Some(&Value::Bool(true));
         if is_unique(reader) && !self.nodes_of(written).any(is_unique) {
             return changed("uniqueItems");
@@ -268,7 +263,7 @@ impl<'a> Inclusion<'a> {
     }
 
     /// Checks the reader's `anyOf` or `oneOf`. Each of the writer's types may fit another branch.
-    fn choice(&mut self, reader: &Node, keyword: &str, written: &Written) -> Checked {
+    fn choice(&self, reader: &Node, keyword: &str, written: &Written) -> Checked {
         let branches = reader.list(keyword);
         if branches.is_empty() || self.shares(reader, written, &[keyword]) {
             return Ok(());
@@ -307,7 +302,7 @@ impl<'a> Inclusion<'a> {
     }
 
     /// Whether one of the writer's nodes has the same `keywords` as `reader`.
-    fn shares(&mut self, reader: &Node, written: &Written, keywords: &[&str]) -> bool {
+    fn shares(&self, reader: &Node, written: &Written, keywords: &[&str]) -> bool {
         (self.nodes_of(written)).any(|writer| {
             keywords
                 .iter()
@@ -316,26 +311,22 @@ impl<'a> Inclusion<'a> {
     }
 
     /// Whether the subschemas differ only in annotations.
-    fn are_equal(&mut self, reader: NodeId, writer: NodeId) -> bool {
-        if self.work.enter().is_err() {
+    fn are_equal(&self, reader: NodeId, writer: NodeId) -> bool {
+        let Ok(_level) = self.work.enter() else {
             return false;
-        }
+        };
         let (a, b) = (&self.reader[reader], &self.writer[writer]);
-        let are_equal = self.equal.assume((reader, writer)).is_none_or(|mark| {
+        let proof = || {
             let has_siblings = a.keywords.len() > 1 && a.keywords.contains_key("$ref");
             let are_equal = a.keywords.len() == b.keywords.len()
                 && (a.is_legacy == b.is_legacy || !has_siblings)
                 && a.keywords.keys().all(|key| self.have_equal(a, b, key));
-            if !are_equal {
-                self.equal.retract(mark);
-            }
-            are_equal
-        });
-        self.work.leave();
-        are_equal
+            if are_equal { Ok(()) } else { mismatch("") }
+        };
+        self.equal.prove((reader, writer), proof).is_ok()
     }
 
-    fn have_equal(&mut self, reader: &Node, writer: &Node, keyword: &str) -> bool {
+    fn have_equal(&self, reader: &Node, writer: &Node, keyword: &str) -> bool {
         match (reader.keywords.get(keyword), writer.keywords.get(keyword)) {
             (None, None) => true,
             (Some(Keyword::Value(a)), Some(Keyword::Value(b))) => {

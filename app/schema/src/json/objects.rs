@@ -14,7 +14,7 @@ const OPEN_WRITER: &str = "the reader restricts the property, but the writer all
     because it does not declare the property and lacks \"additionalProperties\": false";
 
 impl<'a> Inclusion<'a> {
-    pub(super) fn objects(&mut self, reader: &'a Node, written: &Written) -> Checked {
+    pub(super) fn objects(&self, reader: &'a Node, written: &Written) -> Checked {
         let required = self.required(written)?;
         self.work.spend(reader.values("required").len())?;
         let mut needed = reader.values("required").iter().filter_map(Value::as_str);
@@ -29,7 +29,7 @@ impl<'a> Inclusion<'a> {
         self.work.spend(names.len())?;
         for name in names {
             let values = self.property(written, name)?;
-            for id in reader.property(name, &mut self.work)? {
+            for id in reader.property(name, self.work)? {
                 let result = match self.includes_all_of(id, values.iter().copied()) {
                     Err(_) if id == NOTHING => {
                         mismatch("the writer allows the property, and the reader does not")
@@ -52,7 +52,7 @@ impl<'a> Inclusion<'a> {
     /// Checks the reader's subschema `id` for the properties that neither schema declares: those that
     /// match `pattern`, or else none of its patterns. One node of the writer must restrict them enough.
     fn undeclared(
-        &mut self,
+        &self,
         reader: &Node,
         pattern: Option<&String>,
         id: NodeId,
@@ -91,7 +91,7 @@ impl<'a> Inclusion<'a> {
         ))
     }
 
-    fn required(&mut self, written: &Written) -> Checked<BTreeSet<&'a str>> {
+    fn required(&self, written: &Written) -> Checked<BTreeSet<&'a str>> {
         let names = self
             .nodes_of(written)
             .flat_map(|node| node.values("required"));
@@ -100,32 +100,26 @@ impl<'a> Inclusion<'a> {
     }
 
     /// The writer's subschemas for the property `name`.
-    fn property(&mut self, written: &Written, name: &str) -> Checked<Vec<NodeId>> {
+    fn property(&self, written: &Written, name: &str) -> Checked<Vec<NodeId>> {
         let mut ids = Vec::new();
         for node in self.nodes_of(written) {
             self.work.spend(1)?;
-            ids.extend(node.property(name, &mut self.work)?);
+            ids.extend(node.property(name, self.work)?);
         }
         Ok(ids)
     }
 
     /// Whether the reader's subschema `id` is known to accept nothing of `written`.
-    pub(super) fn excludes(&mut self, id: NodeId, written: &Written) -> Checked<bool> {
-        self.work.enter()?;
-        let result = self.find_conflict(id, written);
-        self.work.leave();
-        result
-    }
-
-    fn find_conflict(&mut self, id: NodeId, written: &Written) -> Checked<bool> {
+    pub(super) fn excludes(&self, id: NodeId, written: &Written) -> Checked<bool> {
+        let _level = self.work.enter()?;
         let reader = &self.reader[id];
         if let Some(target) = reader.one("$ref").filter(|_| reader.is_legacy) {
             return self.excludes(target, written);
         } else if reader.types() & written.types == 0 {
             return Ok(true);
         } else if let Some(values) = self.values_of(written)? {
-            let (nodes, work) = (self.reader, &mut self.work);
-            let mut validation = Validation { nodes, work };
+            let (nodes, work) = (self.reader, self.work);
+            let validation = Validation { nodes, work };
             return Ok(values
                 .iter()
                 .all(|value| validation.check(id, value).is_err()));
@@ -144,7 +138,7 @@ impl<'a> Inclusion<'a> {
         for name in required {
             let values = self.property(written, name)?;
             let values = self.all_of(values)?;
-            let mut accepted = reader.property(name, &mut self.work)?.into_iter();
+            let mut accepted = reader.property(name, self.work)?.into_iter();
             if values.types == 0 || accepted.any(|id| self.excludes(id, &values).unwrap_or(false)) {
                 return Ok(true);
             }

@@ -22,13 +22,8 @@ const PATTERN_BYTES_MAX: usize = 64 << 10;
 
 impl JsonSchema {
     pub(crate) fn validate(&self, document: &Value) -> Result<(), String> {
-        let work = &mut Work::default();
-        let result = Validation {
-            nodes: &self.nodes,
-            work,
-        }
-        .check(self.root, document);
-        work.finish(result)
+        let nodes = &self.nodes;
+        Work::run(|work| Validation { nodes, work }.check(self.root, document))
     }
 }
 
@@ -39,7 +34,7 @@ impl Node {
     }
 
     /// The subschemas for the property `name`.
-    pub(super) fn property(&self, name: &str, work: &mut Work) -> Checked<Vec<NodeId>> {
+    pub(super) fn property(&self, name: &str, work: &Work) -> Checked<Vec<NodeId>> {
         let mut ids = Vec::from_iter(self.named("properties").get(name).copied());
         for (pattern, id) in self.named("patternProperties") {
             if matches(pattern, name, work)? {
@@ -53,7 +48,7 @@ impl Node {
     }
 }
 
-fn matches(pattern: &str, text: &str, work: &mut Work) -> Checked<bool> {
+fn matches(pattern: &str, text: &str, work: &Work) -> Checked<bool> {
     // A counted repetition can make the library fall back to its slowest engine.
     let weight = if pattern.contains('{') { 8 } else { 1 };
     work.spend(16 + pattern.len() + weight * text.len())?;
@@ -69,32 +64,30 @@ fn matches(pattern: &str, text: &str, work: &mut Work) -> Checked<bool> {
 }
 
 /// [`types::canonical`], at the cost of its length.
-pub(super) fn canonical(value: &Value, work: &mut Work) -> Checked<String> {
+pub(super) fn canonical(value: &Value, work: &Work) -> Checked<String> {
     let text = types::canonical(value);
     work.spend(1 + text.len() / 16).map(|()| text)
 }
 
 pub(super) struct Validation<'a> {
     pub(super) nodes: &'a [Node],
-    pub(super) work: &'a mut Work,
+    pub(super) work: &'a Work,
 }
 
 impl Validation<'_> {
-    pub(super) fn check(&mut self, id: NodeId, value: &Value) -> Checked {
-        self.work.enter()?;
+    pub(super) fn check(&self, id: NodeId, value: &Value) -> Checked {
+        let _level = self.work.enter()?;
         let node = &self.nodes[id];
-        let result = (self.scalar(node, value))
-            .and_then(|()| self.combinators(node, value))
-            .and_then(|()| match value {
-                Value::Array(items) => self.array(node, items),
-                Value::Object(object) => self.object(node, object, value),
-                _ => Ok(()),
-            });
-        self.work.leave();
-        result
+        self.scalar(node, value)?;
+        self.combinators(node, value)?;
+        match value {
+            Value::Array(items) => self.array(node, items),
+            Value::Object(object) => self.object(node, object, value),
+            _ => Ok(()),
+        }
     }
 
-    fn scalar(&mut self, node: &Node, value: &Value) -> Checked {
+    fn scalar(&self, node: &Node, value: &Value) -> Checked {
         let violates = |keyword: &str| mismatch(format!("{} violates \"{keyword}\"", brief(value)));
         if let Some(keyword) = CONTEXTUAL
             .iter()
@@ -147,7 +140,7 @@ impl Validation<'_> {
         }
     }
 
-    fn is_among(&mut self, value: &Value, allowed: &[Value]) -> Checked<bool> {
+    fn is_among(&self, value: &Value, allowed: &[Value]) -> Checked<bool> {
         if value.is_string() {
             self.work.spend(allowed.len() / 64)?;
             return Ok(allowed.contains(value));
@@ -161,7 +154,7 @@ impl Validation<'_> {
         Ok(false)
     }
 
-    fn combinators(&mut self, node: &Node, value: &Value) -> Checked {
+    fn combinators(&self, node: &Node, value: &Value) -> Checked {
         node.parts().try_for_each(|part| self.check(part, value))?;
         for (keyword, count_max) in [("anyOf", usize::MAX), ("oneOf", 1)] {
             let branches = node.list(keyword);
@@ -187,7 +180,7 @@ impl Validation<'_> {
         consequence.map_or(Ok(()), |id| self.check(id, value))
     }
 
-    fn array(&mut self, node: &Node, items: &[Value]) -> Checked {
+    fn array(&self, node: &Node, items: &[Value]) -> Checked {
         let mut seen = BTreeSet::new();
         let is_unique = node.value("uniqueItems") == Some(&Value::Bool(true));
         for (index, item) in items.iter().enumerate() {
@@ -211,7 +204,7 @@ impl Validation<'_> {
         Ok(())
     }
 
-    fn object(&mut self, node: &Node, object: &Map<String, Value>, whole: &Value) -> Checked {
+    fn object(&self, node: &Node, object: &Map<String, Value>, whole: &Value) -> Checked {
         let mut required = Vec::from_iter(node.values("required"));
         for (name, value) in object {
             self.work.spend(1)?;

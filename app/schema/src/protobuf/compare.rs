@@ -10,14 +10,12 @@ use crate::work::{Checked, Work, at, brief, mismatch};
 
 impl ProtobufSchema {
     pub(crate) fn can_read(&self, writer: &Self) -> Result<(), String> {
-        let mut work = Work::default();
-        let result = compare(self, writer, &mut work);
-        work.finish(result)
+        Work::run(|work| compare(self, writer, work))
     }
 }
 
 /// Compares the messages of the writer's file, and the imported ones that they use.
-fn compare(reader: &ProtobufSchema, writer: &ProtobufSchema, work: &mut Work) -> Checked {
+fn compare(reader: &ProtobufSchema, writer: &ProtobufSchema, work: &Work) -> Checked {
     let (package, written) = (reader.file.package_name(), writer.file.package_name());
     if package != written {
         let (package, written) = (brief(&package), brief(&written));
