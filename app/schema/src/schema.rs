@@ -147,8 +147,7 @@ impl Schema {
         message: &[usize],
         out: &mut Vec<u8>,
     ) -> Result<(), String> {
-        let document: Value =
-            serde_json::from_slice(json).map_err(|error| format!("it is not JSON: {error}"))?;
+        let document: Value = serde_json::from_slice(json).map_err(not_json)?;
         match &self.parsed {
             Parsed::Avro(schema) => schema.encode(&document, out),
             Parsed::Protobuf(schema) => schema.encode(&document, message, out),
@@ -159,6 +158,11 @@ impl Schema {
             }
         }
     }
+}
+
+/// The clause for a text that does not parse.
+pub(crate) fn not_json(error: serde_json::Error) -> String {
+    format!("it is not JSON: {error}")
 }
 
 /// The clause for a record whose JSON would have more than `len_max` bytes.

@@ -31,6 +31,18 @@ pub(crate) fn mismatch<T>(why: impl Into<String>) -> Checked<T> {
     })
 }
 
+/// Fails with the clause `why`, one `step` further down.
+pub(crate) fn mismatch_at(step: &dyn Display, why: impl Into<String>) -> Checked {
+    at(step, mismatch(why))
+}
+
+/// Fails because the reader and the writer differ in `what`, such as the type.
+pub(crate) fn differ(what: &str, reader: &dyn Display, writer: &dyn Display) -> Checked {
+    let (reader, writer) = (brief(reader), brief(writer));
+    let why = format!("the reader has the {what} {reader}, and the writer {writer}");
+    mismatch(why)
+}
+
 /// Adds `step` to the path of a failure.
 pub(crate) fn at<T>(step: &dyn Display, result: Checked<T>) -> Checked<T> {
     result.map_err(|mut mismatch| {

@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Map, Value};
 
 use super::{AvroSchema, Field, Shape, Type, TypeId};
-use crate::work::{Checked, Mismatch, Work, at, brief, mismatch};
+use crate::work::{Checked, Mismatch, Work, at, brief, mismatch, mismatch_at};
 
 impl AvroSchema {
     pub(crate) fn encode(&self, document: &Value, out: &mut Vec<u8>) -> Result<(), String> {
@@ -93,7 +93,7 @@ impl Encoding<'_> {
         let known = std::collections::BTreeSet::from_iter(fields.iter().map(|field| &field.name));
         let unknown = object.keys().find(|key| !known.contains(key));
         let unknown = unknown.expect("a key was not used");
-        at(unknown, mismatch("the schema has no such field"))
+        mismatch_at(unknown, "the schema has no such field")
     }
 
     /// Takes the first branch that fits. Failing that, `{"TYPE": VALUE}` names a branch, as in Avro's

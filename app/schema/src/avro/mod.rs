@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use crate::definition::Dependencies;
 use crate::limits::SCHEMA_MEMORY_MAX;
-use crate::schema::too_many_declarations;
+use crate::schema::{not_json, too_many_declarations};
 use crate::work::brief;
 
 pub(crate) use decode::read_long;
@@ -144,8 +144,7 @@ struct Parser {
 impl Parser {
     /// `serde_json` bounds the nesting.
     fn parse_text(&mut self, text: &str) -> Result<(TypeId, Value), String> {
-        let json = serde_json::from_str(text);
-        let mut json = json.map_err(|error| format!("it is not JSON: {error}"))?;
+        let mut json = serde_json::from_str(text).map_err(not_json)?;
         self.first = self.types.len();
         Ok((self.parse(&mut json, "")?, json))
     }

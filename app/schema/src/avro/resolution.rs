@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{AvroSchema, Field, Name, Type, TypeId};
-use crate::work::{Assumptions, Checked, Work, at, brief, mismatch};
+use crate::work::{Assumptions, Checked, Work, at, brief, differ, mismatch};
 
 impl AvroSchema {
     pub(crate) fn can_read(&self, writer: &Self) -> Result<(), String> {
@@ -40,11 +40,7 @@ impl Resolution<'_> {
                 (branches.iter()).try_for_each(|branch| self.check(reader_id, *branch))
             }
             (Type::Union(branches, _), _) => self.any_branch(branches, writer_id),
-            _ if !self.matches(reader, writer)? => mismatch(format!(
-                "the reader has the type {}, and the writer {}",
-                brief(&reader.name()),
-                brief(&writer.name())
-            )),
+            _ if !self.matches(reader, writer)? => differ("type", &reader.name(), &writer.name()),
             (Type::Array(reader), Type::Array(writer)) | (Type::Map(reader), Type::Map(writer)) => {
                 self.check(*reader, *writer)
             }
@@ -68,14 +64,12 @@ impl Resolution<'_> {
                 }
             }
             (Type::Fixed { size, .. }, Type::Fixed { size: written, .. }) if size != written => {
-                mismatch(format!(
-                    "the reader has the size {size}, and the writer {written}"
-                ))
+                differ("size", size, written)
             }
             _ => match (scale_of(reader), scale_of(writer)) {
-                (Some(scale), Some(written)) if scale != written => mismatch(format!(
-                    "the reader's decimal has the scale {scale}, and the writer's {written}"
-                )),
+                (Some(scale), Some(written)) if scale != written => {
+                    differ("decimal scale", &scale, &written)
+                }
                 _ => Ok(()),
             },
         }

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::schema::not_json;
+
 /// An index into [`JsonSchema::nodes`].
 type NodeId = usize;
 
@@ -90,8 +92,7 @@ impl Node {
 impl JsonSchema {
     /// A record is shown even if it is not valid by its schema.
     pub(crate) fn decode(body: &[u8]) -> Result<String, String> {
-        let json = serde_json::from_slice::<&RawValue>(body);
-        let json = json.map_err(|error| format!("it is not JSON: {error}"))?;
+        let json: &RawValue = serde_json::from_slice(body).map_err(not_json)?;
         // A line break cannot be inside a string.
         Ok(json.get().replace(['\n', '\r'], " "))
     }

@@ -8,7 +8,7 @@ use super::inclusion::{Inclusion, Written};
 use super::types::OBJECT;
 use super::validate::Validation;
 use super::{ANYTHING, NOTHING, Node, NodeId};
-use crate::work::{Checked, at, mismatch};
+use crate::work::{Checked, at, mismatch, mismatch_at};
 
 const OPEN_WRITER: &str = "the reader restricts the property, but the writer allows any value there, \
     because it does not declare the property and lacks \"additionalProperties\": false";
@@ -19,9 +19,9 @@ impl<'a> Inclusion<'a> {
         self.work.spend(reader.values("required").len())?;
         let mut needed = reader.values("required").iter().filter_map(Value::as_str);
         if let Some(name) = needed.find(|name| !required.contains(name)) {
-            return at(
+            return mismatch_at(
                 &name,
-                mismatch("the reader requires the property, and the writer does not"),
+                "the reader requires the property, and the writer does not",
             );
         }
         let declared = self.nodes_of(written).chain([reader]);

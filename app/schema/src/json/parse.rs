@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::types::{self, BOUNDS};
 use super::{ANYTHING, JsonSchema, Keyword, NOTHING, Node, NodeId};
 use crate::definition::Dependencies;
+use crate::schema::not_json;
 use crate::work::brief;
 
 const WITH_ONE: [&str; 9] = [
@@ -36,10 +37,8 @@ impl JsonSchema {
     /// Returns the schema and its canonical text.
     pub(crate) fn parse(text: &str, others: &Dependencies) -> Result<(Self, String), String> {
         let texts = others.all.iter().map(|other| &*other.text).chain([text]);
-        let documents = texts
-            .map(serde_json::from_str)
-            .collect::<Result<Vec<Value>, _>>();
-        let documents = documents.map_err(|error| format!("it is not JSON: {error}"))?;
+        let documents = texts.map(|text| serde_json::from_str(text).map_err(not_json));
+        let documents = documents.collect::<Result<Vec<Value>, _>>()?;
         let (root, _) = documents.split_last().expect("it has the root");
         let nothing = BTreeMap::from([("type", Keyword::Value(0.into()))]);
         let mut parser = Parser {

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::types::{self, BOUNDS, Types};
 use super::{JsonSchema, Node, NodeId};
-use crate::work::{Checked, Work, at, brief, mismatch};
+use crate::work::{Checked, Work, at, brief, mismatch, mismatch_at};
 
 /// The keywords whose meaning depends on other subschemas.
 pub(super) const CONTEXTUAL: [&str; 4] = [
@@ -186,7 +186,7 @@ impl Validation<'_> {
         for (index, item) in items.iter().enumerate() {
             at(&index, self.check(node.item(index), item))?;
             if is_unique && !seen.insert(canonical(item, self.work)?) {
-                return at(&index, mismatch("the item violates \"uniqueItems\""));
+                return mismatch_at(&index, "the item violates \"uniqueItems\"");
             }
         }
         let Some(wanted) = node.one("contains") else {
@@ -226,7 +226,7 @@ impl Validation<'_> {
         let mut names = required.into_iter().filter_map(Value::as_str);
         let missing = names.find(|name| !object.contains_key(*name));
         missing.map_or(Ok(()), |name| {
-            at(&name, mismatch("the required property is missing"))
+            mismatch_at(&name, "the required property is missing")
         })
     }
 }

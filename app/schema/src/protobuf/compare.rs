@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::ProtobufSchema;
-use crate::work::{Checked, Work, at, brief, mismatch};
+use crate::work::{Checked, Work, at, brief, differ, mismatch, mismatch_at};
 
 impl ProtobufSchema {
     pub(crate) fn can_read(&self, writer: &Self) -> Result<(), String> {
@@ -18,10 +18,7 @@ impl ProtobufSchema {
 fn compare(reader: &ProtobufSchema, writer: &ProtobufSchema, work: &Work) -> Checked {
     let (package, written) = (reader.file.package_name(), writer.file.package_name());
     if package != written {
-        let (package, written) = (brief(&package), brief(&written));
-        return mismatch(format!(
-            "the reader has the package \"{package}\", and the writer \"{written}\""
-        ));
+        return differ("package", &format!("{package:?}"), &format!("{written:?}"));
     }
     let (mut declared, mut pairs) = (Vec::from_iter(writer.file.messages()), Vec::new());
     while let Some(written) = declared.pop() {
@@ -37,10 +34,7 @@ fn compare(reader: &ProtobufSchema, writer: &ProtobufSchema, work: &Work) -> Che
         {
             Some(message) => pairs.push((message, written)),
             None => {
-                return at(
-                    &written.full_name(),
-                    mismatch("the reader lacks the message"),
-                );
+                return mismatch_at(&written.full_name(), "the reader lacks the message");
             }
         }
     }
@@ -77,10 +71,7 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, pairs: &mut 
     for field in reader.fields() {
         match (writer.get_field(field.number()), oneof_of(&field)) {
             (None, _) if is_required(&field) => {
-                return at(
-                    &field.name(),
-                    mismatch("the writer lacks the required field"),
-                );
+                return mismatch_at(&field.name(), "the writer lacks the required field");
             }
             (Some(written), Some(oneof)) => {
                 let first: &FieldDescriptor = first_of.entry(oneof).or_insert(written.clone());
@@ -91,7 +82,7 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, pairs: &mut 
                     let why = format!(
                         "the reader has it in a oneof with {other}, but the writer can set both"
                     );
-                    return at(&field.name(), mismatch(why));
+                    return mismatch_at(&field.name(), why);
                 }
             }
             _ => {}
@@ -103,10 +94,7 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, pairs: &mut 
 fn fields(reader: &FieldDescriptor, writer: &FieldDescriptor, pairs: &mut Pairs) -> Checked {
     let (encoding, written) = (encoding_of(reader), encoding_of(writer));
     if encoding != written {
-        let (encoding, written) = (brief(&encoding), brief(&written));
-        return mismatch(format!(
-            "the reader has {encoding}, and the writer {written}"
-        ));
+        return differ("type", &encoding, &written);
     }
     if is_required(reader) != is_required(writer) {
         return mismatch("the field is required in only one of the schemas");
@@ -125,23 +113,20 @@ fn fields(reader: &FieldDescriptor, writer: &FieldDescriptor, pairs: &mut Pairs)
 
 /// Equal for the types that can replace each other.
 fn encoding_of(field: &FieldDescriptor) -> String {
-    let scalar = match field.kind() {
-        Kind::Message(_) if field.is_map() => "a map",
-        Kind::Message(group) if field.is_group() => {
-            return format!("the group {}", group.full_name());
-        }
-        Kind::Message(message) => return format!("the message {}", message.full_name()),
+    match field.kind() {
+        Kind::Message(_) if field.is_map() => "map".into(),
+        Kind::Message(group) if field.is_group() => format!("group {}", group.full_name()),
+        Kind::Message(message) => format!("message {}", message.full_name()),
         Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => {
-            "an int, uint, bool or enum"
+            "int, uint, bool or enum".into()
         }
-        Kind::Sint32 | Kind::Sint64 => "a sint",
-        Kind::Fixed32 | Kind::Sfixed32 => "a fixed32 or sfixed32",
-        Kind::Fixed64 | Kind::Sfixed64 => "a fixed64 or sfixed64",
-        Kind::Float => "a float",
-        Kind::Double => "a double",
-        Kind::String | Kind::Bytes => "a string or bytes",
-    };
-    scalar.to_owned()
+        Kind::Sint32 | Kind::Sint64 => "sint".into(),
+        Kind::Fixed32 | Kind::Sfixed32 => "fixed32 or sfixed32".into(),
+        Kind::Fixed64 | Kind::Sfixed64 => "fixed64 or sfixed64".into(),
+        Kind::Float => "float".into(),
+        Kind::Double => "double".into(),
+        Kind::String | Kind::Bytes => "string or bytes".into(),
+    }
 }
 
 fn is_required(field: &FieldDescriptor) -> bool {
