@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
 
-use super::{AvroSchema, Type, TypeId};
+use super::{AvroSchema, Scale, Type, TypeId};
 use crate::limits::RECORD_DEPTH_MAX;
 use crate::schema::{too_deep, too_large};
 
@@ -66,11 +66,11 @@ impl<'a> Decoding<'a> {
             }
             Type::String => self.string()?,
             Type::Bytes(scale) => self.bytes().map(|bytes| self.put_bytes(bytes, *scale))??,
-            Type::Fixed { size, scale, .. } => {
+            Type::Fixed(_, size, scale) => {
                 let bytes = self.rest.split_off(..*size).ok_or(TRUNCATED)?;
                 self.put_bytes(bytes, *scale)?;
             }
-            Type::Enum { symbols, .. } => self.choose(symbols).map(|symbol| self.put(symbol))?,
+            Type::Enum(_, symbols, _) => self.choose(symbols).map(|symbol| self.put(symbol))?,
             Type::Union(branches, shared) => match *self.choose(branches)? {
                 id if self.types[id].has_shape(shared) => {
                     self.out.push(b'{');
@@ -169,7 +169,7 @@ impl<'a> Decoding<'a> {
     }
 
     /// A decimal becomes a string, because readers of JSON would round a number.
-    fn put_bytes(&mut self, bytes: &[u8], scale: Option<u32>) -> Result<(), &'static str> {
+    fn put_bytes(&mut self, bytes: &[u8], scale: Scale) -> Result<(), &'static str> {
         let Some(scale) = scale else {
             self.put(&BASE64_STANDARD.encode(bytes));
             return Ok(());

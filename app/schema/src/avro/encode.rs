@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Map, Value};
 
-use super::{AvroSchema, Field, Shape, Type, TypeId};
+use super::{AvroSchema, Field, Scale, Shape, Type, TypeId};
 use crate::work::{Checked, Mismatch, Work, at, brief, mismatch, mismatch_at};
 
 impl AvroSchema {
@@ -39,7 +39,7 @@ impl Encoding<'_> {
         let _level = self.work.enter()?;
         let expected = &self.types[id];
         match (expected, value) {
-            (Type::Union(branches, shared), _) => self.union((branches, shared), value, origin),
+            (Type::Union(branches, shared), _) => self.union(branches, shared, value, origin),
             (Type::Record(_, fields), Value::Object(object)) => self.record(fields, object, origin),
             (Type::Array(id), Value::Array(items)) => {
                 self.open_block(items.len());
@@ -98,62 +98,44 @@ impl Encoding<'_> {
 
     /// Takes the first branch that fits. Failing that, `{"TYPE": VALUE}` names a branch, as in Avro's
     /// own JSON encoding. That form comes first for the branches that `decode` names.
-    fn union(
-        &mut self,
-        (branches, shared): (&[TypeId], &[Shape]),
-        value: &Value,
-        origin: Origin,
-    ) -> Checked {
-        let start = self.out.len();
-        let entry = value.as_object().filter(|object| object.len() == 1);
-        let entry = entry.and_then(|object| object.iter().next());
-        let named = entry.and_then(|(name, inner)| {
-            let index = branches
-                .iter()
-                .position(|id| self.types[*id].name() == name)?;
+    fn union(&mut self, ids: &[TypeId], shared: &[Shape], json: &Value, origin: Origin) -> Checked {
+        let types = self.types;
+        let type_of = |index: usize| &types[ids[index]];
+        let entry = json.as_object().filter(|object| object.len() == 1);
+        let named = entry.into_iter().flatten().find_map(|(name, inner)| {
+            let index = (0..ids.len()).find(|index| type_of(*index).name() == name)?;
             Some((index, inner))
         });
+        let first = named.filter(|(index, _)| type_of(*index).has_shape(shared));
+        let last = named.filter(|_| first.is_none());
         // A float would round a number that a double keeps.
-        let is_float = |index: &usize| matches!(self.types[branches[*index]], Type::Float);
-        let others = (0..branches.len()).filter(|index| !is_float(index));
-        let order = Vec::from_iter(others.chain((0..branches.len()).filter(is_float)));
-        let mut failure: Option<Mismatch> = None;
-        let first = named.filter(|(index, _)| self.types[branches[*index]].has_shape(shared));
-        let plain = order.into_iter().map(|index| (index, value));
-        for (index, value) in first
-            .into_iter()
-            .chain(plain)
-            .chain(named.filter(|_| first.is_none()))
-        {
+        let float = (0..ids.len()).find(|index| matches!(type_of(*index), Type::Float));
+        let others = (0..ids.len()).filter(|index| Some(*index) != float);
+        let plain = others.chain(float).map(|index| (index, json));
+        let start = self.out.len();
+        let mut failure = None;
+        for (index, value) in first.into_iter().chain(plain).chain(last) {
             put_long(index as i64, self.out);
-            match self.value(branches[index], value, origin) {
-                Ok(()) => return Ok(()),
-                // The branch that got furthest is the one that was meant.
-                Err(why)
-                    if failure
-                        .as_ref()
-                        .is_none_or(|best| why.depth() >= best.depth()) =>
-                {
-                    if !matches!(self.types[branches[index]], Type::Null) {
-                        failure = Some(why);
-                    }
-                }
-                Err(_) => {}
-            }
+            let Err(why) = self.value(ids[index], value, origin) else {
+                return Ok(());
+            };
             self.out.truncate(start);
+            // The branch that got furthest is the one that was meant.
+            if !matches!(type_of(index), Type::Null) {
+                failure = failure.into_iter().chain([why]).max_by_key(Mismatch::depth);
+            }
         }
-        failure.map_or_else(|| not_a(&Type::Null, value), Err)
+        failure.map_or_else(|| not_a(&Type::Null, json), Err)
     }
 }
 
 fn not_a(expected: &Type, value: &Value) -> Checked {
     let expected = match expected {
-        Type::Bytes(Some(scale))
-        | Type::Fixed {
-            scale: Some(scale), ..
-        } => format!("a decimal with at most {scale} places"),
+        Type::Bytes(Some(scale)) | Type::Fixed(.., Some(scale)) => {
+            format!("a decimal with at most {scale} places")
+        }
         Type::Bytes(None) => "bytes in base64".to_owned(),
-        Type::Fixed { size, .. } => format!("{size} bytes in base64"),
+        Type::Fixed(_, size, _) => format!("{size} bytes in base64"),
         other => format!("of the type {}", brief(&other.name())),
     };
     mismatch(format!("{} is not {expected}", brief(value)))
@@ -168,31 +150,24 @@ fn put_scalar(expected: &Type, value: &Value, origin: Origin, out: &mut Vec<u8>)
         Type::Long => put_long(value.as_i64()?, out),
         Type::Float => {
             let number = float(value)?;
-            let narrow =
-                Some(number as f32).filter(|narrow| narrow.is_finite() == number.is_finite());
-            out.extend(narrow?.to_le_bytes());
+            let narrow = number as f32;
+            (narrow.is_finite() == number.is_finite()).then(|| out.extend(narrow.to_le_bytes()))?;
         }
         Type::Double => out.extend(float(value)?.to_le_bytes()),
         Type::String => put_bytes(value.as_str()?.as_bytes(), out),
-        Type::Enum { symbols, .. } => {
-            put_long(
-                symbols.iter().position(|symbol| value == symbol)? as i64,
-                out,
-            );
+        Type::Enum(_, symbols, _) => {
+            let index = symbols.iter().position(|symbol| value == symbol)?;
+            put_long(index as i64, out);
         }
         Type::Bytes(scale) => put_bytes(&bytes(value, *scale, origin)?, out),
-        Type::Fixed { size, scale, .. } => {
+        Type::Fixed(_, size, scale) => {
             let bytes = bytes(value, *scale, origin)?;
             let padding = size.checked_sub(bytes.len())?;
             if padding > 0 {
                 // The sign of a decimal is extended.
-                let sign = bytes
-                    .first()
-                    .filter(|_| scale.is_some() && *size <= 1_024)?;
-                out.extend(std::iter::repeat_n(
-                    if *sign < 0x80 { 0 } else { 0xff },
-                    padding,
-                ));
+                let is_decimal = scale.is_some() && *size <= 1_024;
+                let first = bytes.first().filter(|_| is_decimal)?;
+                out.resize(out.len() + padding, if *first < 0x80 { 0 } else { 0xff });
             }
             out.extend(bytes);
         }
@@ -213,7 +188,7 @@ fn float(value: &Value) -> Option<f64> {
     }
 }
 
-fn bytes(value: &Value, scale: Option<u32>, origin: Origin) -> Option<Vec<u8>> {
+fn bytes(value: &Value, scale: Scale, origin: Origin) -> Option<Vec<u8>> {
     match (origin, scale, value) {
         (Origin::Default, ..) => (value.as_str()?.chars())
             .map(|letter| u8::try_from(letter).ok())

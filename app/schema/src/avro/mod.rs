@@ -25,6 +25,9 @@ const NAME_BYTES_MAX: usize = 1_024;
 /// An index into [`AvroSchema::types`].
 type TypeId = usize;
 
+/// The scale, if bytes are a decimal.
+type Scale = Option<u32>;
+
 /// All types of a schema and of its references.
 pub(crate) struct AvroSchema {
     types: Vec<Type>,
@@ -39,23 +42,16 @@ enum Type {
     Float,
     Double,
     String,
-    /// With the scale of a decimal.
-    Bytes(Option<u32>),
+    Bytes(Scale),
     Array(TypeId),
     Map(TypeId),
     /// With the shapes that several of its branches have.
     Union(Vec<TypeId>, Vec<Shape>),
     Record(Name, Vec<Field>),
-    Enum {
-        name: Name,
-        symbols: Vec<String>,
-        has_default: bool,
-    },
-    Fixed {
-        name: Name,
-        size: usize,
-        scale: Option<u32>,
-    },
+    /// With its symbols and its default.
+    Enum(Name, Vec<String>, Option<String>),
+    /// With its size in bytes.
+    Fixed(Name, usize, Scale),
 }
 
 /// What several types have in common in JSON, so that a union of them must name its branch.
@@ -89,7 +85,7 @@ impl Type {
     /// Whether its JSON has one of `shapes`.
     fn has_shape(&self, shapes: &[Shape]) -> bool {
         match self {
-            Self::String | Self::Bytes(_) | Self::Enum { .. } | Self::Fixed { .. } => {
+            Self::String | Self::Bytes(_) | Self::Enum(..) | Self::Fixed(..) => {
                 shapes.contains(&Shape::String)
             }
             Self::Map(_) | Self::Record(..) => shapes.contains(&Shape::Object),
@@ -111,9 +107,7 @@ impl Type {
             Self::Array(_) => "array",
             Self::Map(_) => "map",
             Self::Union(..) => "union",
-            Self::Record(name, _) | Self::Enum { name, .. } | Self::Fixed { name, .. } => {
-                &name.full
-            }
+            Self::Record(name, _) | Self::Enum(name, ..) | Self::Fixed(name, ..) => &name.full,
         }
     }
 }
@@ -170,7 +164,7 @@ impl Parser {
         self.types.len() - 1
     }
 
-    fn named(&mut self, name: &str, namespace: &str, scale: Option<u32>) -> Result<TypeId, String> {
+    fn named(&mut self, name: &str, namespace: &str, scale: Scale) -> Result<TypeId, String> {
         let primitive = match name {
             "null" => Type::Null,
             "boolean" => Type::Boolean,
@@ -202,12 +196,8 @@ impl Parser {
             ids.push(id);
         }
         let mut shared = vec![Shape::String, Shape::Object];
-        shared.retain(|shape| {
-            ids.iter()
-                .filter(|id| self.types[**id].has_shape(&[*shape]))
-                .count()
-                > 1
-        });
+        let types = || ids.iter().map(|id| &self.types[*id]);
+        shared.retain(|shape| types().filter(|of| of.has_shape(&[*shape])).count() > 1);
         Ok(self.add(Type::Union(ids, shared)))
     }
 
@@ -226,7 +216,7 @@ impl Parser {
                 let size = size.and_then(|size| size.try_into().ok());
                 let size = size.ok_or("the size of a fixed type is not a whole number")?;
                 let name = self.define(object, namespace)?;
-                Type::Fixed { name, size, scale }
+                Type::Fixed(name, size, scale)
             }
             name => return self.named(name, namespace, scale),
         };
@@ -291,15 +281,12 @@ fn enumeration(name: Name, object: &mut Object) -> Result<Type, String> {
     if BTreeSet::from_iter(&symbols).len() < symbols.len() {
         return Err(format!("the enum {} has a symbol twice", name.full));
     }
-    let default = object.get("default").filter(|default| !default.is_null());
-    if default.is_some_and(|default| !symbols.iter().any(|symbol| default == symbol)) {
-        return Err(format!("the default of {} is not a symbol", name.full));
-    }
-    Ok(Type::Enum {
-        name,
-        symbols,
-        has_default: default.is_some(),
-    })
+    let default = match object.get("default") {
+        None | Some(Value::Null) => None,
+        Some(Value::String(symbol)) if symbols.contains(symbol) => Some(symbol.clone()),
+        Some(_) => return Err(format!("the default of {} is not a symbol", name.full)),
+    };
+    Ok(Type::Enum(name, symbols, default))
 }
 
 fn member<'a>(object: &'a mut Object, key: &str) -> Result<&'a mut Value, String> {
@@ -335,7 +322,7 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 /// The scale of a decimal. As the specification asks, an invalid logical type is ignored.
-fn scale_of(object: &Object) -> Option<u32> {
+fn scale_of(object: &Object) -> Scale {
     (object.get("logicalType")? == "decimal").then_some(())?;
     let precision = object.get("precision")?.as_u64()?;
     let scale = object.get("scale").map_or(Some(0), Value::as_u64)?;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{AvroSchema, Field, Name, Type, TypeId};
+use super::{AvroSchema, Field, Name, Scale, Type, TypeId};
 use crate::work::{Assumptions, Checked, Work, at, brief, differ, mismatch};
 
 impl AvroSchema {
@@ -45,25 +45,18 @@ impl Resolution<'_> {
                 self.check(*reader, *writer)
             }
             (Type::Record(_, reader), Type::Record(_, writer)) => self.fields(reader, writer),
-            (
-                Type::Enum {
-                    symbols: known,
-                    has_default: false,
-                    ..
-                },
-                Type::Enum { symbols, .. },
-            ) => {
+            (Type::Enum(_, known, None), Type::Enum(_, symbols, _)) => {
                 self.work.spend(known.len() + symbols.len())?;
                 let known = BTreeSet::from_iter(known);
-                match symbols.iter().find(|symbol| !known.contains(symbol)) {
+                let unknown = symbols.iter().find(|symbol| !known.contains(symbol));
+                match unknown.map(|symbol| brief(symbol)) {
                     Some(symbol) => mismatch(format!(
-                        "the reader's enum lacks the symbol {}, and has no default",
-                        brief(symbol)
+                        "the reader's enum lacks the symbol {symbol}, and has no default"
                     )),
                     None => Ok(()),
                 }
             }
-            (Type::Fixed { size, .. }, Type::Fixed { size: written, .. }) if size != written => {
+            (Type::Fixed(_, size, _), Type::Fixed(_, written, _)) if size != written => {
                 differ("size", size, written)
             }
             _ => match (scale_of(reader), scale_of(writer)) {
@@ -96,8 +89,8 @@ impl Resolution<'_> {
         self.work.spend(1)?;
         Ok(match (reader, writer) {
             (Type::Record(reader, _), Type::Record(writer, _))
-            | (Type::Enum { name: reader, .. }, Type::Enum { name: writer, .. })
-            | (Type::Fixed { name: reader, .. }, Type::Fixed { name: writer, .. }) => {
+            | (Type::Enum(reader, ..), Type::Enum(writer, ..))
+            | (Type::Fixed(reader, ..), Type::Fixed(writer, ..)) => {
                 self.work.spend(reader.aliases.len())?;
                 names_match(reader, writer)
             }
@@ -136,9 +129,9 @@ fn names_match(reader: &Name, writer: &Name) -> bool {
     name == writer.parts().1 || reader.aliases.iter().any(is_alias)
 }
 
-fn scale_of(of: &Type) -> Option<u32> {
+fn scale_of(of: &Type) -> Scale {
     match of {
-        Type::Bytes(scale) | Type::Fixed { scale, .. } => *scale,
+        Type::Bytes(scale) | Type::Fixed(.., scale) => *scale,
         _ => None,
     }
 }
