@@ -11,27 +11,25 @@ use crate::definition::Dependencies;
 use crate::schema::not_json;
 use crate::work::brief;
 
-const WITH_ONE: [&str; 9] = [
-    "additionalProperties",
-    "contains",
-    "else",
-    "if",
-    "not",
-    "propertyNames",
-    "then",
-    "unevaluatedItems",
-    "unevaluatedProperties",
+/// The keywords without subschemas, apart from the bounds, with the test of a valid value.
+const PLAIN: [(&str, fn(&Value) -> bool); 9] = [
+    ("type", |value| types::parse(value).is_some()),
+    ("enum", Value::is_array),
+    ("const", |_| true),
+    ("required", is_names),
+    ("uniqueItems", Value::is_boolean),
+    ("multipleOf", |value| value.as_f64() > Some(0.0)),
+    ("dependentRequired dependencies", Value::is_object),
+    (WITH_TEXT, Value::is_string),
+    ("minContains maxContains", Value::is_number),
 ];
-const WITH_LIST: [&str; 4] = ["allOf", "anyOf", "oneOf", "prefixItems"];
-const WITH_NAMED: [&str; 3] = ["dependentSchemas", "patternProperties", "properties"];
-const WITH_TEXT: [&str; 6] = [
-    "$dynamicRef",
-    "$recursiveRef",
-    "contentEncoding",
-    "contentMediaType",
-    "format",
-    "pattern",
-];
+const WITH_TEXT: &str = "$dynamicRef $recursiveRef contentEncoding contentMediaType format pattern";
+
+/// The keywords with one subschema, with a list of them, and with one for each name.
+const WITH_ONE: &str = "additionalProperties contains else if not propertyNames then \
+    unevaluatedItems unevaluatedProperties";
+const WITH_LIST: &str = "allOf anyOf oneOf prefixItems";
+const WITH_NAMED: &str = "dependentSchemas patternProperties properties dependencies";
 
 impl JsonSchema {
     /// Returns the schema and its canonical text.
@@ -40,31 +38,20 @@ impl JsonSchema {
         let documents = texts.map(|text| serde_json::from_str(text).map_err(not_json));
         let documents = documents.collect::<Result<Vec<Value>, _>>()?;
         let (root, _) = documents.split_last().expect("it has the root");
-        let nothing = BTreeMap::from([("type", Keyword::Value(0.into()))]);
-        let mut parser = Parser {
-            nodes: vec![Node::default(), Node::default()],
-            ids: BTreeMap::new(),
-            pending: Vec::new(),
-            anchors: BTreeMap::new(),
-            resources: BTreeMap::new(),
-        };
-        parser.nodes[NOTHING].keywords = nothing;
+        let mut parser = Parser::default();
+        parser.nodes.resize_with(2, Node::default);
+        parser.nodes[NOTHING].keywords = [("type", Keyword::Value(0.into()))].into();
         for document in &documents {
             parser.index(document, Resource::of(document));
         }
         for (name, index) in &others.names {
-            parser
-                .resources
-                .insert(name, Resource::of(&documents[*index]));
+            let resource = Resource::of(&documents[*index]);
+            parser.resources.insert(name, resource);
         }
         let id = parser.node(root, Resource::of(root))?;
         while let Some((id, object, resource)) = parser.pending.pop() {
-            let keywords = parser.keywords(object, resource)?;
-            let is_legacy = resource.is_legacy;
-            parser.nodes[id] = Node {
-                keywords,
-                is_legacy,
-            };
+            parser.nodes[id].keywords = parser.keywords(object, resource)?;
+            parser.nodes[id].is_legacy = resource.is_legacy;
         }
         let nodes = parser.nodes;
         Ok((Self { nodes, root: id }, root.to_string()))
@@ -86,14 +73,11 @@ impl<'a> Resource<'a> {
     }
 
     /// The resource of its subschema `schema`.
-    fn enter(self, schema: &'a Value) -> Self {
-        let has_id = id_of(schema).is_some_and(|id| !id.starts_with('#'));
-        let root = if has_id && !self.is_legacy {
-            schema
-        } else {
-            self.root
-        };
-        Self { root, ..self }
+    fn enter(mut self, schema: &'a Value) -> Self {
+        if !self.is_legacy && id_of(schema).is_some_and(|id| !id.starts_with('#')) {
+            self.root = schema;
+        }
+        self
     }
 }
 
@@ -104,6 +88,7 @@ fn id_of(schema: &Value) -> Option<&str> {
 type Object = Map<String, Value>;
 type Keywords = BTreeMap<&'static str, Keyword>;
 
+#[derive(Default)]
 struct Parser<'a> {
     nodes: Vec<Node>,
     /// By the address of the subschema's JSON.
@@ -119,16 +104,12 @@ impl<'a> Parser<'a> {
     /// Finds the ids and anchors in `json`.
     fn index(&mut self, json: &'a Value, resource: Resource<'a>) {
         let resource = resource.enter(json);
-        let anchor = json["$anchor"]
-            .as_str()
-            .or_else(|| id_of(json)?.strip_prefix('#'));
-        if let Some(anchor) = anchor {
+        let id = id_of(json);
+        if let Some(anchor) = json["$anchor"].as_str().or_else(|| id?.strip_prefix('#')) {
             self.anchors.insert((resource.root, anchor), json);
-        } else if let Some(id) = id_of(json) {
-            let own = Resource {
-                root: json,
-                ..resource
-            };
+        } else if let Some(id) = id {
+            let mut own = resource;
+            own.root = json;
             self.resources.insert(id.trim_end_matches('#'), own);
         }
         let items = json.as_array().into_iter().flatten();
@@ -145,58 +126,45 @@ impl<'a> Parser<'a> {
             other => return Err(format!("{} is not a schema", brief(other))),
         };
         Ok(*self.ids.entry(schema).or_insert_with(|| {
+            let id = self.nodes.len();
             self.nodes.push(Node::default());
-            self.pending
-                .push((self.nodes.len() - 1, object, resource.enter(schema)));
-            self.nodes.len() - 1
+            self.pending.push((id, object, resource.enter(schema)));
+            id
         }))
     }
 
-    fn list(
-        &mut self,
-        key: &str,
-        value: &'a Value,
-        resource: Resource<'a>,
-    ) -> Result<Keyword, String> {
-        let schemas = value
-            .as_array()
-            .filter(|list| !list.is_empty() || !key.ends_with("Of"));
-        let ids = schemas.ok_or_else(|| invalid(key, value))?.iter();
-        let ids = ids.map(|schema| self.node(schema, resource));
+    fn list(&mut self, schemas: &'a [Value], resource: Resource<'a>) -> Result<Keyword, String> {
+        let ids = schemas.iter().map(|schema| self.node(schema, resource));
         ids.collect::<Result<_, _>>().map(Keyword::List)
     }
 
     fn keywords(&mut self, object: &'a Object, resource: Resource<'a>) -> Result<Keywords, String> {
         let mut keywords = plain_keywords(object)?;
-        let present = |key: &&'static str| Some((*key, object.get(*key)?));
-        for (key, value) in WITH_ONE.iter().filter_map(present) {
+        for (key, value) in members(object, WITH_ONE) {
             keywords.insert(key, Keyword::One(self.node(value, resource)?));
         }
-        for (key, value) in WITH_LIST.iter().filter_map(present) {
-            keywords.insert(key, self.list(key, value, resource)?);
+        for (key, value) in members(object, WITH_LIST) {
+            let schemas = value.as_array().ok_or_else(|| invalid(key, value))?;
+            if schemas.is_empty() && key.ends_with("Of") {
+                return Err(invalid(key, value));
+            }
+            keywords.insert(key, self.list(schemas, resource)?);
         }
-        // Up to draft 7, `dependencies` has both the subschemas and the lists of required names.
-        for (key, value) in WITH_NAMED
-            .iter()
-            .chain(&["dependencies"])
-            .filter_map(present)
-        {
+        for (key, value) in members(object, WITH_NAMED) {
+            // Up to draft 7, `dependencies` has both the subschemas and the lists of required names.
+            let is_mixed = key == "dependencies";
             let mut named = BTreeMap::new();
             for (name, schema) in value.as_object().ok_or_else(|| invalid(key, value))? {
-                if key != "dependencies" || !schema.is_array() {
+                if !is_mixed || !schema.is_array() {
                     named.insert(name.clone(), self.node(schema, resource)?);
                 }
             }
-            let key = if key == "dependencies" {
-                "dependentSchemas"
-            } else {
-                key
-            };
+            let key = if is_mixed { "dependentSchemas" } else { key };
             keywords.insert(key, Keyword::Named(named));
         }
         let mut rest = object.get("items");
-        if let Some(prefix @ Value::Array(_)) = rest {
-            keywords.insert("prefixItems", self.list("items", prefix, resource)?);
+        if let Some(Value::Array(prefix)) = rest {
+            keywords.insert("prefixItems", self.list(prefix, resource)?);
             rest = object.get("additionalItems");
         }
         if let Some(rest) = rest {
@@ -204,12 +172,9 @@ impl<'a> Parser<'a> {
         }
         if let Some(url) = object.get("$ref") {
             let target = url.as_str().and_then(|url| self.resolve(url, resource));
-            let (target, resource) = target.ok_or_else(|| {
-                format!(
-                    "the $ref {} is neither in the schema nor one of its references",
-                    brief(url)
-                )
-            })?;
+            let why = "is neither in the schema nor one of its references";
+            let (target, resource) =
+                target.ok_or_else(|| format!("the $ref {} {why}", brief(url)))?;
             keywords.insert("$ref", Keyword::One(self.node(target, resource)?));
         }
         Ok(keywords)
@@ -228,66 +193,64 @@ impl<'a> Parser<'a> {
         };
         let fragment = percent_decode_str(fragment).decode_utf8().ok()?;
         let anchored = || self.anchors.get(&(resource.root, &*fragment)).copied();
-        Some((
-            resource.root.pointer(&fragment).or_else(anchored)?,
-            resource,
-        ))
+        let target = resource.root.pointer(&fragment).or_else(anchored)?;
+        Some((target, resource))
     }
 }
 
 /// The keywords that have no subschemas.
 fn plain_keywords(object: &Object) -> Result<Keywords, String> {
     let mut keywords = Keywords::new();
-    let mut take = |key: &'static str, convert: &dyn Fn(&Value) -> Option<Value>| {
-        let Some(value) = object.get(key) else {
-            return Ok::<(), String>(());
-        };
-        keywords.insert(
-            key,
-            Keyword::Value(convert(value).ok_or_else(|| invalid(key, value))?),
-        );
-        Ok(())
-    };
-    let only = |holds: fn(&Value) -> bool| move |value: &Value| holds(value).then(|| value.clone());
-    take("type", &|value| types::parse(value).map(Value::from))?;
-    take("enum", &only(Value::is_array))?;
-    take("const", &|value| Some(Value::Array(vec![value.clone()])))?;
-    take("required", &only(is_names))?;
-    take("uniqueItems", &only(Value::is_boolean))?;
-    take("multipleOf", &only(|value| value.as_f64() > Some(0.0)))?;
-    for key in ["dependentRequired", "dependencies"] {
-        take(key, &|value| {
-            let lists = value.as_object()?.iter().filter(|(_, list)| is_names(list));
-            Some(Value::Object(
-                lists
-                    .map(|(name, list)| (name.clone(), list.clone()))
-                    .collect(),
-            ))
-        })?;
-    }
-    WITH_TEXT
-        .iter()
-        .try_for_each(|key| take(key, &only(Value::is_string)))?;
-    for key in ["minContains", "maxContains"] {
-        take(key, &only(Value::is_number))?;
+    for (keys, is_valid) in PLAIN {
+        for (key, value) in members(object, keys) {
+            if !is_valid(value) {
+                return Err(invalid(key, value));
+            }
+            let (key, value) = normalized(key, value.clone());
+            keywords.insert(key, Keyword::Value(value));
+        }
     }
     for bound in &BOUNDS {
-        if !bound.is_exclusive || !object.get(bound.keyword).is_some_and(Value::is_boolean) {
-            take(bound.keyword, &only(Value::is_number))?;
+        match object.get(bound.keyword) {
+            None => {}
+            Some(Value::Bool(_)) if bound.is_exclusive => {}
+            Some(limit @ Value::Number(_)) => {
+                keywords.insert(bound.keyword, Keyword::Value(limit.clone()));
+            }
+            Some(other) => return Err(invalid(bound.keyword, other)),
         }
     }
     // In draft 4, a flag makes a bound exclusive.
-    let flagged = [
+    for (key, flag) in [
         ("minimum", "exclusiveMinimum"),
         ("maximum", "exclusiveMaximum"),
-    ]
-    .into_iter();
-    let flagged = flagged.filter(|(_, flag)| object.get(*flag) == Some(&Value::Bool(true)));
-    for (old, new) in flagged.chain([("dependencies", "dependentRequired")]) {
-        let moved = keywords.remove(old);
-        keywords.extend(moved.map(|value| (new, value)));
+    ] {
+        if object.get(flag) == Some(&Value::Bool(true))
+            && let Some(limit) = keywords.remove(key)
+        {
+            keywords.insert(flag, limit);
+        }
     }
     Ok(keywords)
+}
+
+/// A valid keyword of [`PLAIN`] as a [`Node`] has it.
+fn normalized(key: &'static str, value: Value) -> (&'static str, Value) {
+    match (key, value) {
+        ("type", names) => (key, types::parse(&names).into()),
+        ("const", value) => (key, Value::Array(vec![value])),
+        ("dependentRequired" | "dependencies", Value::Object(mut lists)) => {
+            lists.retain(|_, list| is_names(list));
+            ("dependentRequired", lists.into())
+        }
+        other => other,
+    }
+}
+
+/// Those of `keys`, which are separated by spaces, that `object` has, with their values.
+fn members<'a>(object: &'a Object, keys: &'static str) -> Vec<(&'static str, &'a Value)> {
+    let member = |key| Some((key, object.get(key)?));
+    keys.split(' ').filter_map(member).collect()
 }
 
 fn is_names(value: &Value) -> bool {
