@@ -5,10 +5,10 @@
 
 use serde_json::Value;
 
-use super::types::{self, ARRAY, BOUNDS, Bound, NUMBER, OBJECT, STRING, Types};
+use super::types::{self, ARRAY, Bound, NUMBER, OBJECT, STRING, Types};
 use super::validate::{CONTEXTUAL, Validation};
 use super::{JsonSchema, Keyword, Node, NodeId};
-use crate::work::{Assumptions, Checked, Work, at, brief, mismatch};
+use crate::work::{Assumptions, Checked, Work, at, mismatch};
 
 /// Keywords that the writer must have unchanged, with the types to which they apply.
 const UNCHANGED: [(&[&str], Types); 10] = [
@@ -34,7 +34,7 @@ impl JsonSchema {
                 equal: Assumptions::default(),
                 work,
             };
-            inclusion.includes_all_of(self.root, [writer.root])
+            inclusion.includes_all_of(self.root, &[writer.root])
         })
     }
 }
@@ -56,24 +56,19 @@ pub(super) struct Inclusion<'a> {
     pub(super) work: &'a Work,
 }
 
-impl<'a> Inclusion<'a> {
+impl Inclusion<'_> {
     /// Checks that `reader` accepts what satisfies all of the writer's subschemas `ids`.
-    pub(super) fn includes_all_of(
-        &self,
-        reader: NodeId,
-        ids: impl IntoIterator<Item = NodeId>,
-    ) -> Checked {
-        let written = self.all_of(ids)?;
-        self.includes(reader, &written)
+    pub(super) fn includes_all_of(&self, reader: NodeId, ids: &[NodeId]) -> Checked {
+        self.includes(reader, &self.all_of(ids)?)
     }
 
-    pub(super) fn all_of(&self, ids: impl IntoIterator<Item = NodeId>) -> Checked<Written> {
+    pub(super) fn all_of(&self, ids: &[NodeId]) -> Checked<Written> {
         let all = Written {
             nodes: Vec::new(),
             types: types::ALL,
             choices: Vec::new(),
         };
-        self.narrowed(all, Vec::from_iter(ids))
+        self.narrowed(all, ids.to_vec())
     }
 
     fn narrowed(&self, mut written: Written, mut ids: Vec<NodeId>) -> Checked<Written> {
@@ -92,20 +87,26 @@ impl<'a> Inclusion<'a> {
             ids.extend(node.parts());
             written.nodes.push(id);
             written.types &= node.types();
-            let choices = ["anyOf", "oneOf"]
-                .into_iter()
-                .filter(|key| !node.list(key).is_empty());
+            let choices = ["anyOf", "oneOf"].into_iter().filter(|key| node.has(key));
             written.choices.extend(choices.map(|key| (id, key)));
         }
         Ok(written)
     }
 
-    pub(super) fn nodes_of<'w>(
-        &self,
-        written: &'w Written,
-    ) -> impl Iterator<Item = &'a Node> + use<'a, 'w> {
-        let nodes = self.writer;
-        written.nodes.iter().map(move |id| &nodes[*id])
+    pub(super) fn nodes_of(&self, written: &Written) -> impl Iterator<Item = &Node> {
+        written.nodes.iter().map(|id| &self.writer[*id])
+    }
+
+    /// The values of `keyword` in the nodes of `written`.
+    fn each(&self, written: &Written, keyword: &str) -> impl Iterator<Item = &Value> {
+        let nodes = self.nodes_of(written);
+        nodes.filter_map(|node| node.value(keyword))
+    }
+
+    /// Checks `value` against the reader's subschema `id`.
+    pub(super) fn validate(&self, id: NodeId, value: &Value) -> Checked {
+        let (nodes, work) = (self.reader, self.work);
+        Validation { nodes, work }.check(id, value)
     }
 
     fn includes(&self, reader: NodeId, written: &Written) -> Checked {
@@ -119,38 +120,28 @@ impl<'a> Inclusion<'a> {
     }
 
     fn prove(&self, id: NodeId, written: &Written) -> Checked {
-        if written
-            .nodes
-            .iter()
-            .any(|writer| self.are_equal(id, *writer))
-        {
+        if written.nodes.iter().any(|node| self.are_equal(id, *node)) {
             return Ok(());
         }
         if let Some(values) = self.values_of(written)? {
-            let (nodes, work) = (self.reader, self.work);
-            let validation = Validation { nodes, work };
-            return values
-                .iter()
-                .try_for_each(|value| validation.check(id, value));
+            return values.iter().try_for_each(|value| self.validate(id, value));
         }
         let whole = self.keywords(&self.reader[id], written);
         let mut rest = written.clone();
         let Some((owner, keyword)) = rest.choices.pop().filter(|_| whole.is_err()) else {
             return whole;
         };
-        self.writer[owner]
-            .list(keyword)
-            .iter()
-            .try_for_each(|branch| {
-                let case = self.narrowed(rest.clone(), vec![*branch])?;
-                self.includes(id, &case)
-            })
+        for branch in self.writer[owner].list(keyword) {
+            self.includes(id, &self.narrowed(rest.clone(), vec![*branch])?)?;
+        }
+        Ok(())
     }
 
     /// All documents of `written`, and maybe more, if an `enum` or a `const` lists them.
-    pub(super) fn values_of(&self, written: &Written) -> Checked<Option<Vec<&'a Value>>> {
-        let listed = |node: &'a Node| node.value("const").or(node.value("enum"))?.as_array();
-        let Some(values) = self.nodes_of(written).find_map(listed) else {
+    pub(super) fn values_of(&self, written: &Written) -> Checked<Option<Vec<&Value>>> {
+        let mut nodes = self.nodes_of(written);
+        let listed = nodes.find_map(|node| node.value("const").or(node.value("enum")));
+        let Some(Value::Array(values)) = listed else {
             return Ok(None);
         };
         self.work.spend(values.len())?;
@@ -158,29 +149,26 @@ impl<'a> Inclusion<'a> {
         Ok(Some(values.iter().filter(is_allowed).collect()))
     }
 
-    fn keywords(&self, reader: &'a Node, written: &Written) -> Checked {
+    fn keywords(&self, reader: &Node, written: &Written) -> Checked {
         let excess = written.types & !reader.types();
         if reader.types() == 0 {
             return mismatch("the reader allows no value, and the writer does");
         } else if excess != 0 {
-            return mismatch(format!(
-                "the writer allows the type {}, and the reader does not",
-                types::name(excess)
-            ));
+            let name = types::name(excess);
+            let why = format!("the writer allows the type {name}, and the reader does not");
+            return mismatch(why);
         }
         let mut unprovable = CONTEXTUAL.iter().chain(&["enum", "const"]);
-        if let Some(keyword) = unprovable.find(|keyword| reader.keywords.contains_key(*keyword)) {
+        if let Some(keyword) = unprovable.find(|keyword| reader.has(keyword)) {
             return changed(keyword);
         }
-        reader
-            .parts()
-            .try_for_each(|part| self.includes(part, written))?;
+        for part in reader.parts() {
+            self.includes(part, written)?;
+        }
         self.bounds(reader, written)?;
         for (group, types) in UNCHANGED {
-            if types & written.types != 0
-                && reader.keywords.contains_key(group[0])
-                && !self.shares(reader, written, group)
-            {
+            let applies = types & written.types != 0 && reader.has(group[0]);
+            if applies && !self.shares(reader, written, group) {
                 return changed(group[0]);
             }
         }
@@ -190,51 +178,32 @@ impl<'a> Inclusion<'a> {
         if written.types & OBJECT != 0 {
             self.objects(reader, written)?;
         }
-        ["anyOf", "oneOf"]
-            .iter()
-            .try_for_each(|keyword| self.choice(reader, keyword, written))
+        self.choice(reader, "anyOf", written)?;
+        self.choice(reader, "oneOf", written)
     }
 
     fn bounds(&self, reader: &Node, written: &Written) -> Checked {
-        for bound in BOUNDS
-            .iter()
-            .filter(|bound| bound.types & written.types != 0)
-        {
-            let Some(limit) = reader.value(bound.keyword) else {
-                continue;
-            };
+        for (bound, limit) in reader.bounds(written.types) {
             let implies = |(other, value): (&Bound, &Value)| {
-                (other.types, other.side) == (bound.types, bound.side)
-                    && (bound.admits(value, limit)
-                        || other.is_exclusive
-                            && types::compare(value, limit).is_some_and(|order| order.is_eq()))
+                let is_same = types::compare(value, limit).is_some_and(|order| order.is_eq());
+                other.side == bound.side
+                    && (bound.admits(value, limit) || other.is_exclusive && is_same)
             };
-            let of_node = |node: &'a Node| {
-                BOUNDS
-                    .iter()
-                    .filter_map(|other| Some((other, node.value(other.keyword)?)))
-            };
+            let is_implied = |node: &Node| node.bounds(bound.types).any(implies);
             let is_trivial =
                 bound.types != NUMBER && bound.side.is_gt() && bound.admits(&0.into(), limit);
-            if !is_trivial && !self.nodes_of(written).flat_map(of_node).any(implies) {
-                let keyword = bound.keyword;
-                return mismatch(format!(
-                    "the reader has \"{keyword}\": {limit}, which the writer can exceed"
-                ));
+            if !is_trivial && !self.nodes_of(written).any(is_implied) {
+                let key = bound.keyword;
+                let why = format!("the reader has \"{key}\": {limit}, which the writer can exceed");
+                return mismatch(why);
             }
         }
-        let Some(factor) = reader
-            .value("multipleOf")
-            .filter(|_| written.types & NUMBER != 0)
-        else {
+        let numbers = written.types & NUMBER;
+        let Some(factor) = reader.value("multipleOf").filter(|_| numbers != 0) else {
             return Ok(());
         };
-        let one = Value::from(1);
-        let whole = (written.types & NUMBER == types::INTEGER).then_some(&one);
-        let mut factors = self
-            .nodes_of(written)
-            .filter_map(|node| node.value("multipleOf"))
-            .chain(whole);
+        let one = (numbers == types::INTEGER).then(|| Value::from(1));
+        let mut factors = self.each(written, "multipleOf").chain(&one);
         if factors.any(|written| types::is_multiple(written, factor)) {
             return Ok(());
         }
@@ -246,18 +215,14 @@ impl<'a> Inclusion<'a> {
         if is_unique(reader) && !self.nodes_of(written).any(is_unique) {
             return changed("uniqueItems");
         }
-        let prefixes = self
-            .nodes_of(written)
-            .chain([reader])
-            .map(|node| node.list("prefixItems").len());
-        let counts = self
-            .nodes_of(written)
-            .filter_map(|node| node.value("maxItems")?.as_u64());
+        let nodes = self.nodes_of(written).chain([reader]);
+        let prefixes = nodes.map(|node| node.list("prefixItems").len());
+        let counts = self.each(written, "maxItems").filter_map(Value::as_u64);
         let count_max = counts.min().map_or(usize::MAX, |count| count as usize);
         // The index after all prefixes stands for the other items.
         for index in (0..=prefixes.max().unwrap_or(0)).take(count_max) {
             let items = Vec::from_iter(self.nodes_of(written).map(|node| node.item(index)));
-            at(&"items", self.includes_all_of(reader.item(index), items))?;
+            at(&"items", self.includes_all_of(reader.item(index), &items))?;
         }
         Ok(())
     }
@@ -270,10 +235,8 @@ impl<'a> Inclusion<'a> {
         }
         let each_type = (0..types::NAMES.len()).map(|bit| written.types & 1 << bit);
         for types in each_type.filter(|types| *types != 0) {
-            let case = Written {
-                types,
-                ..written.clone()
-            };
+            let mut case = written.clone();
+            case.types = types;
             let mut failure = None;
             let fitting = branches.iter().position(|branch| {
                 let result = self.includes(*branch, &case);
@@ -301,13 +264,10 @@ impl<'a> Inclusion<'a> {
         Ok(())
     }
 
-    /// Whether one of the writer's nodes has the same `keywords` as `reader`.
-    fn shares(&self, reader: &Node, written: &Written, keywords: &[&str]) -> bool {
-        (self.nodes_of(written)).any(|writer| {
-            keywords
-                .iter()
-                .all(|key| self.have_equal(reader, writer, key))
-        })
+    /// Whether one of the writer's nodes has the same values of `keys` as `reader`.
+    fn shares(&self, reader: &Node, written: &Written, keys: &[&str]) -> bool {
+        let is_same = |writer| keys.iter().all(|key| self.have_equal(reader, writer, key));
+        self.nodes_of(written).any(is_same)
     }
 
     /// Whether the subschemas differ only in annotations.
@@ -317,7 +277,7 @@ impl<'a> Inclusion<'a> {
         };
         let (a, b) = (&self.reader[reader], &self.writer[writer]);
         let proof = || {
-            let has_siblings = a.keywords.len() > 1 && a.keywords.contains_key("$ref");
+            let has_siblings = a.keywords.len() > 1 && a.has("$ref");
             let are_equal = a.keywords.len() == b.keywords.len()
                 && (a.is_legacy == b.is_legacy || !has_siblings)
                 && a.keywords.keys().all(|key| self.have_equal(a, b, key));
@@ -337,10 +297,8 @@ impl<'a> Inclusion<'a> {
                 a.len() == b.len() && a.iter().zip(b).all(|(a, b)| self.are_equal(*a, *b))
             }
             (Some(Keyword::Named(a)), Some(Keyword::Named(b))) => {
-                a.len() == b.len()
-                    && a.iter()
-                        .zip(b)
-                        .all(|(a, b)| a.0 == b.0 && self.are_equal(*a.1, *b.1))
+                let mut pairs = a.iter().zip(b);
+                a.len() == b.len() && pairs.all(|(a, b)| a.0 == b.0 && self.are_equal(*a.1, *b.1))
             }
             _ => false,
         }
@@ -348,8 +306,6 @@ impl<'a> Inclusion<'a> {
 }
 
 fn changed(keyword: &str) -> Checked {
-    mismatch(format!(
-        "the reader has \"{}\", and the writer lacks it or has another",
-        brief(&keyword)
-    ))
+    let why = format!("the reader has \"{keyword}\", and the writer lacks it or has another");
+    mismatch(why)
 }

@@ -12,6 +12,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::schema::not_json;
+use types::{BOUNDS, Bound, Types};
 
 /// An index into [`JsonSchema::nodes`].
 type NodeId = usize;
@@ -42,6 +43,10 @@ enum Keyword {
 }
 
 impl Node {
+    fn has(&self, keyword: &str) -> bool {
+        self.keywords.contains_key(keyword)
+    }
+
     fn value(&self, keyword: &str) -> Option<&Value> {
         match self.keywords.get(keyword)? {
             Keyword::Value(value) => Some(value),
@@ -75,6 +80,16 @@ impl Node {
             Some(Keyword::Named(ids)) => ids,
             _ => &NONE,
         }
+    }
+
+    /// Its bounds that apply to any of `types`, with their limits.
+    fn bounds(&self, types: Types) -> impl Iterator<Item = (&Bound, &Value)> {
+        let bounds = BOUNDS.iter().filter(move |bound| bound.types & types != 0);
+        bounds.filter_map(|bound| Some((bound, self.value(bound.keyword)?)))
+    }
+
+    fn required(&self) -> impl Iterator<Item = &str> {
+        self.values("required").iter().filter_map(Value::as_str)
     }
 
     /// The subschema for the item at `index` of an array.

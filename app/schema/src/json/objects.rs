@@ -2,27 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
-
 use super::inclusion::{Inclusion, Written};
 use super::types::OBJECT;
-use super::validate::Validation;
 use super::{ANYTHING, NOTHING, Node, NodeId};
 use crate::work::{Checked, at, mismatch, mismatch_at};
 
 const OPEN_WRITER: &str = "the reader restricts the property, but the writer allows any value there, \
     because it does not declare the property and lacks \"additionalProperties\": false";
 
-impl<'a> Inclusion<'a> {
-    pub(super) fn objects(&self, reader: &'a Node, written: &Written) -> Checked {
+impl Inclusion<'_> {
+    pub(super) fn objects(&self, reader: &Node, written: &Written) -> Checked {
         let required = self.required(written)?;
         self.work.spend(reader.values("required").len())?;
-        let mut needed = reader.values("required").iter().filter_map(Value::as_str);
-        if let Some(name) = needed.find(|name| !required.contains(name)) {
-            return mismatch_at(
-                &name,
-                "the reader requires the property, and the writer does not",
-            );
+        if let Some(name) = reader.required().find(|name| !required.contains(name)) {
+            let why = "the reader requires the property, and the writer does not";
+            return mismatch_at(&name, why);
         }
         let declared = self.nodes_of(written).chain([reader]);
         let names = BTreeSet::from_iter(declared.flat_map(|node| node.named("properties").keys()));
@@ -30,7 +24,7 @@ impl<'a> Inclusion<'a> {
         for name in names {
             let values = self.property(written, name)?;
             for id in reader.property(name, self.work)? {
-                let result = match self.includes_all_of(id, values.iter().copied()) {
+                let result = match self.includes_all_of(id, &values) {
                     Err(_) if id == NOTHING => {
                         mismatch("the writer allows the property, and the reader does not")
                     }
@@ -40,62 +34,42 @@ impl<'a> Inclusion<'a> {
                 at(name, result)?;
             }
         }
-        let patterns = reader.named("patternProperties").iter();
-        let patterns = patterns.map(|(pattern, id)| (Some(pattern), *id));
-        for (pattern, id) in patterns.chain(reader.one("additionalProperties").map(|id| (None, id)))
-        {
-            self.undeclared(reader, pattern, id, written)?;
+        for pattern in reader.named("patternProperties").keys() {
+            self.undeclared(reader, Some(pattern), written)?;
         }
-        Ok(())
+        self.undeclared(reader, None, written)
     }
 
-    /// Checks the reader's subschema `id` for the properties that neither schema declares: those that
-    /// match `pattern`, or else none of its patterns. One node of the writer must restrict them enough.
-    fn undeclared(
-        &self,
-        reader: &Node,
-        pattern: Option<&String>,
-        id: NodeId,
-        written: &Written,
-    ) -> Checked {
+    /// Checks the reader's subschema for the properties that neither schema declares: those that match
+    /// `pattern`, or else none of its patterns. One node of the writer must restrict them enough.
+    fn undeclared(&self, reader: &Node, pattern: Option<&str>, written: &Written) -> Checked {
+        let own = reader.named("patternProperties");
+        let (keyword, id) = match (pattern, reader.one("additionalProperties")) {
+            (Some(pattern), _) => ("patternProperties", own[pattern]),
+            (None, Some(id)) => ("additionalProperties", id),
+            (None, None) => return Ok(()),
+        };
+        let is_covered = |other: &str| pattern.is_none() && own.contains_key(other);
+        let is_included = |case: NodeId| self.includes_all_of(id, &[case]).is_ok();
         for writer in self.nodes_of(written).chain([&self.writer[ANYTHING]]) {
             let patterns = writer.named("patternProperties");
             self.work.spend(patterns.len())?;
-            let is_covered = |other: &String| {
-                pattern.is_none() && reader.named("patternProperties").contains_key(other)
+            let others = patterns.iter().filter(|(other, _)| !is_covered(other));
+            let rest = writer.one("additionalProperties").unwrap_or(ANYTHING);
+            let is_enough = match pattern.and_then(|pattern| patterns.get(pattern)) {
+                Some(same) => is_included(*same),
+                None => others.map(|(_, id)| *id).chain([rest]).all(is_included),
             };
-            let others = patterns
-                .iter()
-                .filter(|(other, _)| !is_covered(other))
-                .map(|(_, id)| *id);
-            let cases = match pattern.and_then(|pattern| patterns.get(pattern)) {
-                Some(same) => vec![*same],
-                None => others
-                    .chain([writer.one("additionalProperties").unwrap_or(ANYTHING)])
-                    .collect(),
-            };
-            if cases
-                .iter()
-                .all(|case| self.includes_all_of(id, [*case]).is_ok())
-            {
+            if is_enough {
                 return Ok(());
             }
         }
-        let keyword = if pattern.is_some() {
-            "patternProperties"
-        } else {
-            "additionalProperties"
-        };
-        mismatch(format!(
-            "the writer allows properties that the reader's \"{keyword}\" does not"
-        ))
+        let why = format!("the writer allows properties that the reader's \"{keyword}\" does not");
+        mismatch(why)
     }
 
-    fn required(&self, written: &Written) -> Checked<BTreeSet<&'a str>> {
-        let names = self
-            .nodes_of(written)
-            .flat_map(|node| node.values("required"));
-        let names = BTreeSet::from_iter(names.filter_map(Value::as_str));
+    fn required(&self, written: &Written) -> Checked<BTreeSet<&str>> {
+        let names = BTreeSet::from_iter(self.nodes_of(written).flat_map(Node::required));
         self.work.spend(names.len()).map(|()| names)
     }
 
@@ -118,11 +92,7 @@ impl<'a> Inclusion<'a> {
         } else if reader.types() & written.types == 0 {
             return Ok(true);
         } else if let Some(values) = self.values_of(written)? {
-            let (nodes, work) = (self.reader, self.work);
-            let validation = Validation { nodes, work };
-            return Ok(values
-                .iter()
-                .all(|value| validation.check(id, value).is_err()));
+            return Ok(values.iter().all(|value| self.validate(id, value).is_err()));
         }
         for part in reader.parts() {
             if self.excludes(part, written)? {
@@ -134,10 +104,10 @@ impl<'a> Inclusion<'a> {
         }
         // A property that either side requires has no value that both accept.
         let mut required = self.required(written)?;
-        required.extend(reader.values("required").iter().filter_map(Value::as_str));
+        required.extend(reader.required());
         for name in required {
             let values = self.property(written, name)?;
-            let values = self.all_of(values)?;
+            let values = self.all_of(&values)?;
             let mut accepted = reader.property(name, self.work)?.into_iter();
             if values.types == 0 || accepted.any(|id| self.excludes(id, &values).unwrap_or(false)) {
                 return Ok(true);

@@ -61,9 +61,8 @@ impl Bound {
 
 /// The set for the value of `type`, which is a name or a list of them.
 pub(super) fn parse(value: &Value) -> Option<Types> {
-    let names = value
-        .as_array()
-        .map_or(std::slice::from_ref(value), Vec::as_slice);
+    let one = std::slice::from_ref(value);
+    let names = value.as_array().map_or(one, Vec::as_slice);
     names.iter().try_fold(0, |set, name| {
         let bit = 1 << NAMES.iter().position(|known| name == known)?;
         Some(set | if name == "number" { NUMBER } else { bit })
@@ -106,29 +105,24 @@ pub(super) fn is_multiple(value: &Value, factor: &Value) -> bool {
     if let Some((value, factor)) = integer(value).zip(integer(factor)) {
         return value % factor == 0;
     }
-    let quotient = value
-        .as_f64()
-        .zip(factor.as_f64())
-        .map(|(value, factor)| value / factor);
-    quotient.is_some_and(|quotient| (quotient - quotient.round()).abs() <= quotient.abs() * 1e-15)
+    let Some((value, factor)) = value.as_f64().zip(factor.as_f64()) else {
+        return false;
+    };
+    let quotient = value / factor;
+    (quotient - quotient.round()).abs() <= quotient.abs() * 1e-15
 }
 
-/// A text that is equal for equal values, where 1.0 equals 1.
-pub(super) fn canonical(value: &Value) -> String {
-    fn normalize(value: &mut Value) {
-        match value {
-            Value::Array(items) => items.iter_mut().for_each(normalize),
-            Value::Object(object) => object.values_mut().for_each(normalize),
-            Value::Number(number) if number.is_f64() => {
-                let whole = number
-                    .as_f64()
-                    .filter(|float| *float == (*float as i64) as f64);
-                *value = whole.map_or(value.clone(), |float| (float as i64).into());
+/// Makes equal values identical: 1.0 becomes 1.
+pub(super) fn normalize(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(normalize),
+        Value::Object(object) => object.values_mut().for_each(normalize),
+        Value::Number(number) if number.is_f64() => {
+            let is_whole = |float: &f64| *float == (*float as i64) as f64;
+            if let Some(float) = number.as_f64().filter(is_whole) {
+                *number = (float as i64).into();
             }
-            _ => {}
         }
+        _ => {}
     }
-    let mut value = value.clone();
-    normalize(&mut value);
-    value.to_string()
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regex_lite::RegexBuilder;
 use serde_json::{Map, Value};
 
-use super::types::{self, BOUNDS, Types};
+use super::types::{self, Types};
 use super::{JsonSchema, Node, NodeId};
 use crate::work::{Checked, Work, at, brief, mismatch, mismatch_at};
 
@@ -52,20 +52,19 @@ fn matches(pattern: &str, text: &str, work: &Work) -> Checked<bool> {
     // A counted repetition can make the library fall back to its slowest engine.
     let weight = if pattern.contains('{') { 8 } else { 1 };
     work.spend(16 + pattern.len() + weight * text.len())?;
-    match RegexBuilder::new(pattern)
-        .size_limit(PATTERN_BYTES_MAX)
-        .build()
-    {
+    let mut builder = RegexBuilder::new(pattern);
+    let unsupported = |error| format!("the pattern {} is not supported: {error}", brief(&pattern));
+    match builder.size_limit(PATTERN_BYTES_MAX).build() {
         Ok(regex) => Ok(regex.is_match(text)),
-        Err(error) => {
-            work.give_up(|| format!("the pattern {} is not supported: {error}", brief(&pattern)))
-        }
+        Err(error) => work.give_up(|| unsupported(error)),
     }
 }
 
-/// [`types::canonical`], at the cost of its length.
-pub(super) fn canonical(value: &Value, work: &Work) -> Checked<String> {
-    let text = types::canonical(value);
+/// A text that is equal for equal values, at the cost of its length.
+fn canonical(value: &Value, work: &Work) -> Checked<String> {
+    let mut value = value.clone();
+    types::normalize(&mut value);
+    let text = value.to_string();
     work.spend(1 + text.len() / 16).map(|()| text)
 }
 
@@ -89,13 +88,8 @@ impl Validation<'_> {
 
     fn scalar(&self, node: &Node, value: &Value) -> Checked {
         let violates = |keyword: &str| mismatch(format!("{} violates \"{keyword}\"", brief(value)));
-        if let Some(keyword) = CONTEXTUAL
-            .iter()
-            .find(|keyword| node.keywords.contains_key(*keyword))
-        {
-            return self
-                .work
-                .give_up(|| format!("\"{keyword}\" cannot be checked"));
+        if let Some(key) = CONTEXTUAL.iter().find(|key| node.has(key)) {
+            return self.work.give_up(|| format!("\"{key}\" cannot be checked"));
         }
         match node.types() {
             0 => return mismatch("the schema allows no value"),
@@ -103,17 +97,11 @@ impl Validation<'_> {
             _ => {}
         }
         for keyword in ["enum", "const"] {
-            if node.value(keyword).is_some() && !self.is_among(value, node.values(keyword))? {
+            if node.has(keyword) && !self.is_among(value, node.values(keyword))? {
                 return violates(keyword);
             }
         }
-        for bound in BOUNDS
-            .iter()
-            .filter(|bound| bound.types & types::of(value) != 0)
-        {
-            let Some(limit) = node.value(bound.keyword) else {
-                continue;
-            };
+        for (bound, limit) in node.bounds(types::of(value)) {
             self.work.spend(value.as_str().map_or(0, str::len) / 256)?;
             let size = match value {
                 Value::String(text) => text.chars().count().into(),
@@ -125,11 +113,8 @@ impl Validation<'_> {
                 return violates(bound.keyword);
             }
         }
-        match (
-            value,
-            node.value("multipleOf"),
-            node.value("pattern").and_then(Value::as_str),
-        ) {
+        let pattern = node.value("pattern").and_then(Value::as_str);
+        match (value, node.value("multipleOf"), pattern) {
             (Value::Number(_), Some(factor), _) if !types::is_multiple(value, factor) => {
                 violates("multipleOf")
             }
@@ -156,26 +141,18 @@ impl Validation<'_> {
 
     fn combinators(&self, node: &Node, value: &Value) -> Checked {
         node.parts().try_for_each(|part| self.check(part, value))?;
+        let fits = |id: NodeId| self.check(id, value).is_ok();
         for (keyword, count_max) in [("anyOf", usize::MAX), ("oneOf", 1)] {
-            let branches = node.list(keyword);
-            let count = branches
-                .iter()
-                .filter(|id| self.check(**id, value).is_ok())
-                .count();
-            if !branches.is_empty() && !(1..=count_max).contains(&count) {
-                return mismatch(format!(
-                    "{} fits {count} branches of \"{keyword}\"",
-                    brief(value)
-                ));
+            let count = node.list(keyword).iter().filter(|id| fits(**id)).count();
+            if node.has(keyword) && !(1..=count_max).contains(&count) {
+                let value = brief(value);
+                return mismatch(format!("{value} fits {count} branches of \"{keyword}\""));
             }
         }
-        if node
-            .one("not")
-            .is_some_and(|id| self.check(id, value).is_ok())
-        {
+        if node.one("not").is_some_and(fits) {
             return mismatch(format!("{} violates \"not\"", brief(value)));
         }
-        let holds = node.one("if").map(|id| self.check(id, value).is_ok());
+        let holds = node.one("if").map(fits);
         let consequence = holds.and_then(|holds| node.one(if holds { "then" } else { "else" }));
         consequence.map_or(Ok(()), |id| self.check(id, value))
     }
@@ -192,10 +169,8 @@ impl Validation<'_> {
         let Some(wanted) = node.one("contains") else {
             return Ok(());
         };
-        let count = items
-            .iter()
-            .filter(|item| self.check(wanted, item).is_ok())
-            .count();
+        let fits = |item: &&Value| self.check(wanted, item).is_ok();
+        let count = items.iter().filter(fits).count();
         let limit = |keyword| node.value(keyword).and_then(Value::as_f64);
         let counts = limit("minContains").unwrap_or(1.0)..=limit("maxContains").unwrap_or(f64::MAX);
         if !counts.contains(&(count as f64)) {
@@ -206,6 +181,7 @@ impl Validation<'_> {
 
     fn object(&self, node: &Node, object: &Map<String, Value>, whole: &Value) -> Checked {
         let mut required = Vec::from_iter(node.values("required"));
+        let lists = node.value("dependentRequired").unwrap_or_default();
         for (name, value) in object {
             self.work.spend(1)?;
             for id in node.property(name, self.work)? {
@@ -217,10 +193,7 @@ impl Validation<'_> {
             if let Some(id) = node.named("dependentSchemas").get(name) {
                 self.check(*id, whole)?;
             }
-            let dependent = node
-                .value("dependentRequired")
-                .and_then(|lists| lists[name].as_array());
-            required.extend(dependent.into_iter().flatten());
+            required.extend(lists[name].as_array().into_iter().flatten());
         }
         self.work.spend(required.len())?;
         let mut names = required.into_iter().filter_map(Value::as_str);
