@@ -3,7 +3,8 @@
 //! The descriptor may be invalid: the text is then too, and the compiler reports it. Messages keep
 //! their order, with the implicit ones of maps and groups, because records refer to them by index.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 
 use prost_reflect::text_format::FormatOptions;
@@ -34,25 +35,23 @@ pub(super) fn file(file: &DynamicMessage) -> Result<String, String> {
         depth: 0,
         is_proto3: syntax == "proto3",
     };
-    printer.line(format_args!("syntax = {};", quoted(syntax.as_bytes())));
+    printer.line(format!("syntax = {};", quoted(syntax)));
     if !file.text("package").is_empty() {
-        printer.line(format_args!("package {};", file.text("package")));
+        printer.line(format!("package {};", file.text("package")));
     }
     let public = file.values("public_dependency").iter();
-    let public = std::collections::BTreeSet::from_iter(public.filter_map(Value::as_i32));
+    let public = BTreeSet::from_iter(public.filter_map(Value::as_i32));
     for (index, path) in (0..).zip(file.values("dependency")) {
-        let kind = if public.contains(&index) {
-            "public "
-        } else {
-            ""
-        };
-        let path = quoted(path.as_str().unwrap_or_default().as_bytes());
-        printer.line(format_args!("import {kind}{path};"));
+        let is_public = public.contains(&index);
+        let kind = if is_public { "public " } else { "" };
+        let path = quoted(path.as_str().unwrap_or_default());
+        printer.line(format!("import {kind}{path};"));
     }
     printer.options(file);
     printer.declarations(file, &mut Scope::new(file, "message_type"));
-    file.children("service")
-        .for_each(|service| printer.service(service));
+    for service in file.children("service") {
+        printer.service(service);
+    }
     Ok(printer.out)
 }
 
@@ -64,13 +63,17 @@ impl<'a> Node<'a> {
     /// The field `name`, if it is set.
     fn get(self, name: &str) -> Option<&'a Value> {
         match self.0.get_field_by_name(name)? {
-            std::borrow::Cow::Borrowed(value) => Some(value),
-            std::borrow::Cow::Owned(_) => None,
+            Cow::Borrowed(value) => Some(value),
+            Cow::Owned(_) => None,
         }
     }
 
     fn text(self, name: &str) -> &'a str {
         self.get(name).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    fn name(self) -> &'a str {
+        self.text("name")
     }
 
     fn number(self, name: &str) -> Option<i32> {
@@ -87,10 +90,8 @@ impl<'a> Node<'a> {
     }
 
     fn children(self, name: &str) -> impl Iterator<Item = Node<'a>> + use<'a> {
-        self.values(name)
-            .iter()
-            .filter_map(Value::as_message)
-            .map(Node)
+        let values = self.values(name).iter();
+        values.filter_map(Value::as_message).map(Node)
     }
 
     fn options(self) -> Option<Node<'a>> {
@@ -98,8 +99,7 @@ impl<'a> Node<'a> {
     }
 
     fn is_map_entry(self) -> bool {
-        self.options()
-            .is_some_and(|options| options.flag("map_entry"))
+        self.options().is_some_and(|all| all.flag("map_entry"))
     }
 
     /// The type of a field.
@@ -121,7 +121,7 @@ struct Scope<'a> {
 impl<'a> Scope<'a> {
     fn new(parent: Node<'a>, field: &str) -> Self {
         let messages = Vec::from_iter(parent.children(field));
-        let names = messages.iter().map(|message| message.text("name"));
+        let names = messages.iter().map(|message| message.name());
         Self {
             indexes: names.zip(0..).collect(),
             messages,
@@ -131,9 +131,8 @@ impl<'a> Scope<'a> {
 
     /// The index of the message that the map or the group `field` declares.
     fn implicit(&self, field: Node<'_>) -> Option<usize> {
-        let index = *self
-            .indexes
-            .get(field.text("type_name").rsplit('.').next()?)?;
+        let name = field.text("type_name").rsplit('.').next()?;
+        let index = *self.indexes.get(name)?;
         let is_implicit =
             field.number("type") == Some(GROUP) || self.messages[index].is_map_entry();
         (is_implicit && index >= self.printed_count).then_some(index)
@@ -151,17 +150,19 @@ impl Printer {
         let _ = writeln!(self.out, "{:1$}{text}", "", 2 * self.depth);
     }
 
-    fn block(&mut self, head: impl Display, body: impl FnOnce(&mut Self)) {
-        self.line(format_args!("{head} {{"));
+    fn open(&mut self, head: impl Display) {
+        self.line(format!("{head} {{"));
         self.depth += 1;
-        body(self);
+    }
+
+    fn close(&mut self) {
         self.depth -= 1;
         self.line('}');
     }
 
     fn options(&mut self, owner: Node<'_>) {
         for option in options_of(owner) {
-            self.line(format_args!("option {option};"));
+            self.line(format!("option {option};"));
         }
     }
 
@@ -169,23 +170,20 @@ impl Printer {
     fn declarations(&mut self, parent: Node<'_>, scope: &mut Scope<'_>) {
         for field in parent.children("extension") {
             self.messages_before(field, scope);
-            self.block(format_args!("extend {}", field.text("extendee")), |this| {
-                this.field(field, scope);
-            });
+            self.open(format!("extend {}", field.text("extendee")));
+            self.field(field, scope);
+            self.close();
         }
         self.messages_until(scope.messages.len(), scope);
         for enumeration in parent.children("enum_type") {
-            self.block(format_args!("enum {}", enumeration.text("name")), |this| {
-                this.options(enumeration);
-                for value in enumeration.children("value") {
-                    let (name, number) = (value.text("name"), value.number("number").unwrap_or(0));
-                    this.line(format_args!(
-                        "{name} = {number}{};",
-                        bracketed(options_of(value))
-                    ));
-                }
-                this.reserved(enumeration, 0);
-            });
+            self.open(format!("enum {}", enumeration.name()));
+            self.options(enumeration);
+            for value in enumeration.children("value") {
+                let end = assignment(value, options_of(value));
+                self.line(format!("{} {end};", value.name()));
+            }
+            self.reserved(enumeration, 0);
+            self.close();
         }
     }
 
@@ -197,94 +195,89 @@ impl Printer {
         while scope.printed_count < end {
             let message = scope.messages[scope.printed_count];
             scope.printed_count += 1;
-            self.block(format_args!("message {}", message.text("name")), |this| {
-                this.body(message)
-            });
+            self.message(format!("message {}", message.name()), message);
         }
     }
 
-    fn body(&mut self, message: Node<'_>) {
+    /// A message or a group.
+    fn message(&mut self, head: String, message: Node<'_>) {
+        self.open(head);
         self.options(message);
         let scope = &mut Scope::new(message, "nested_type");
         let oneofs = Vec::from_iter(message.children("oneof_decl"));
         let fields = Vec::from_iter(message.children("field"));
         for run in fields.chunk_by(|a, b| oneof_of(*a).is_some() && oneof_of(*a) == oneof_of(*b)) {
             self.messages_before(run[0], scope);
-            let mut print =
-                |this: &mut Self| run.iter().for_each(|field| this.field(*field, scope));
-            match oneof_of(run[0]).and_then(|index| oneofs.get(index)) {
-                Some(oneof) => self.block(format_args!("oneof {}", oneof.text("name")), |this| {
-                    this.options(*oneof);
-                    print(this);
-                }),
-                None => print(self),
+            let oneof = oneof_of(run[0]).and_then(|index| oneofs.get(index));
+            if let Some(oneof) = oneof {
+                self.open(format!("oneof {}", oneof.name()));
+                self.options(*oneof);
+            }
+            run.iter().for_each(|field| self.field(*field, scope));
+            if oneof.is_some() {
+                self.close();
             }
         }
         self.declarations(message, scope);
         for range in message.children("extension_range") {
-            self.line(format_args!("extensions {};", range_text(range, 1)));
+            self.line(format!("extensions {};", range_text(range, 1)));
         }
         self.reserved(message, 1);
+        self.close();
     }
 
     /// The ranges of a message end `excess` after their last number.
     fn reserved(&mut self, owner: Node<'_>, excess: i32) {
         for range in owner.children("reserved_range") {
-            self.line(format_args!("reserved {};", range_text(range, excess)));
+            self.line(format!("reserved {};", range_text(range, excess)));
         }
-        for name in owner
-            .values("reserved_name")
-            .iter()
-            .filter_map(Value::as_str)
-        {
-            self.line(format_args!("reserved {};", quoted(name.as_bytes())));
+        let names = owner.values("reserved_name");
+        for name in names.iter().filter_map(Value::as_str) {
+            self.line(format!("reserved {};", quoted(name)));
         }
     }
 
     fn field(&mut self, field: Node<'_>, scope: &mut Scope<'_>) {
+        let is_plain = self.is_proto3 && !field.flag("proto3_optional");
         let label = match field.number("label") {
             Some(2) => "required ",
             Some(3) => "repeated ",
-            _ if oneof_of(field).is_some() || self.is_proto3 && !field.flag("proto3_optional") => {
-                ""
-            }
+            _ if is_plain || oneof_of(field).is_some() => "",
             _ => "optional ",
         };
-        let (name, number) = (field.text("name"), field.number("number").unwrap_or(0));
-        let end = format!("= {number}{}", bracketed(field_options(field)));
+        let (name, end) = (field.name(), assignment(field, field_options(field)));
         let Some(index) = scope.implicit(field) else {
-            return self.line(format_args!("{label}{} {name} {end};", field.type_name()));
+            return self.line(format!("{label}{} {name} {end};", field.type_name()));
         };
-        let message = scope.messages[index];
         // Inside a oneof no message can be declared, so one may still precede this.
-        if index == scope.printed_count {
-            scope.printed_count += 1;
-        } else {
+        if index != scope.printed_count {
             return self.line("a group of a oneof follows a message");
         }
+        scope.printed_count += 1;
+        let message = scope.messages[index];
         if message.is_map_entry() {
             let types = Vec::from_iter(message.children("field").map(Node::type_name));
-            self.line(format_args!("map<{}> {name} {end};", types.join(", ")));
+            self.line(format!("map<{}> {name} {end};", types.join(", ")));
         } else {
-            let head = format!("{label}group {} {end}", message.text("name"));
-            self.block(head, |this| this.body(message));
+            self.message(format!("{label}group {} {end}", message.name()), message);
         }
     }
 
     fn service(&mut self, service: Node<'_>) {
-        self.block(format_args!("service {}", service.text("name")), |this| {
-            this.options(service);
-            for method in service.children("method") {
-                let side = |streams, name| {
-                    let stream = if method.flag(streams) { "stream " } else { "" };
-                    format!("({stream}{})", method.text(name))
-                };
-                let input = side("client_streaming", "input_type");
-                let output = side("server_streaming", "output_type");
-                let head = format!("rpc {}{input} returns {output}", method.text("name"));
-                this.block(head, |this| this.options(method));
-            }
-        });
+        self.open(format!("service {}", service.name()));
+        self.options(service);
+        for method in service.children("method") {
+            let side = |streams, name| {
+                let stream = if method.flag(streams) { "stream " } else { "" };
+                format!("({stream}{})", method.text(name))
+            };
+            let input = side("client_streaming", "input_type");
+            let output = side("server_streaming", "output_type");
+            self.open(format!("rpc {}{input} returns {output}", method.name()));
+            self.options(method);
+            self.close();
+        }
+        self.close();
     }
 }
 
@@ -307,14 +300,14 @@ fn field_options(field: Node<'_>) -> Vec<String> {
     let mut options = Vec::new();
     if let Some(default) = field.get("default_value").and_then(Value::as_str) {
         options.push(match field.number("type") {
-            Some(STRING) => format!("default = {}", quoted(default.as_bytes())),
+            Some(STRING) => format!("default = {}", quoted(default)),
             Some(BYTES) => format!("default = \"{default}\""),
             _ => format!("default = {default}"),
         });
     }
     let json_name = field.text("json_name");
-    if !json_name.is_empty() && json_name != camel_case(field.text("name")) {
-        options.push(format!("json_name = {}", quoted(json_name.as_bytes())));
+    if !json_name.is_empty() && json_name != camel_case(field.name()) {
+        options.push(format!("json_name = {}", quoted(json_name)));
     }
     options.extend(options_of(field));
     options
@@ -331,11 +324,13 @@ fn camel_case(name: &str) -> String {
     })
 }
 
-fn bracketed(options: Vec<String>) -> String {
+/// The end of a field or an enum value: `= NUMBER [OPTIONS]`.
+fn assignment(owner: Node<'_>, options: Vec<String>) -> String {
+    let number = owner.number("number").unwrap_or(0);
     if options.is_empty() {
-        return String::new();
+        return format!("= {number}");
     }
-    format!(" [{}]", options.join(", "))
+    format!("= {number} [{}]", options.join(", "))
 }
 
 /// Each option as `NAME = VALUE`. Those that the descriptor's pool does not declare are left out.
@@ -359,7 +354,7 @@ fn options_of(owner: Node<'_>) -> Vec<String> {
 
 fn option_value(value: &Value, kind: &Kind) -> String {
     match (value, kind) {
-        (Value::String(text), _) => quoted(text.as_bytes()),
+        (Value::String(text), _) => quoted(text),
         (Value::Bytes(bytes), _) => quoted(bytes),
         (Value::EnumNumber(number), Kind::Enum(enumeration)) => (enumeration.get_value(*number))
             .map_or(number.to_string(), |value| value.name().to_owned()),
@@ -388,9 +383,9 @@ fn option_value(value: &Value, kind: &Kind) -> String {
     }
 }
 
-fn quoted(bytes: &[u8]) -> String {
+fn quoted(bytes: impl AsRef<[u8]>) -> String {
     let mut text = String::from('"');
-    for chunk in bytes.utf8_chunks() {
+    for chunk in bytes.as_ref().utf8_chunks() {
         for letter in chunk.valid().chars() {
             let _ = match letter {
                 '"' | '\\' => write!(text, "\\{letter}"),
