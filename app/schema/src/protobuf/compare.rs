@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::ProtobufSchema;
 use crate::work::{Checked, Work, at, brief, differ, mismatch, mismatch_at};
@@ -22,30 +22,20 @@ fn compare(reader: &ProtobufSchema, writer: &ProtobufSchema, work: &Work) -> Che
     }
     let (mut declared, mut pairs) = (Vec::from_iter(writer.file.messages()), Vec::new());
     while let Some(written) = declared.pop() {
-        declared.extend(
-            written
-                .child_messages()
-                .filter(|child| !child.is_map_entry()),
-        );
-        match reader
-            .file
-            .parent_pool()
-            .get_message_by_name(written.full_name())
-        {
-            Some(message) => pairs.push((message, written)),
-            None => {
-                return mismatch_at(&written.full_name(), "the reader lacks the message");
-            }
-        }
+        let children = written.child_messages();
+        declared.extend(children.filter(|child| !child.is_map_entry()));
+        let name = written.full_name();
+        let Some(message) = reader.file.parent_pool().get_message_by_name(name) else {
+            return mismatch_at(&name, "the reader lacks the message");
+        };
+        pairs.push((message, written));
     }
     let mut seen = BTreeSet::new();
     while let Some((message, written)) = pairs.pop() {
         work.spend(1 + message.fields().len() + written.fields().len())?;
         if seen.insert([&message, &written].map(|side| side.full_name().to_owned())) {
-            at(
-                &written.full_name(),
-                messages(&message, &written, &mut pairs),
-            )?;
+            let result = messages(&message, &written, &mut pairs);
+            at(&written.full_name(), result)?;
         }
     }
     Ok(())
@@ -58,7 +48,7 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, pairs: &mut 
     for written in writer.fields() {
         let result = match reader.get_field(written.number()) {
             Some(field) => fields(&field, &written, pairs),
-            None if is_required(&written) => mismatch("the reader lacks the required field"),
+            None if written.is_required() => mismatch("the reader lacks the required field"),
             None if oneof_of(&written).is_some() => {
                 mismatch("the reader lacks the field of a oneof")
             }
@@ -69,23 +59,20 @@ fn messages(reader: &MessageDescriptor, writer: &MessageDescriptor, pairs: &mut 
     // For each oneof of the reader, a field that it shares with the writer.
     let mut first_of = BTreeMap::new();
     for field in reader.fields() {
-        match (writer.get_field(field.number()), oneof_of(&field)) {
-            (None, _) if is_required(&field) => {
-                return mismatch_at(&field.name(), "the writer lacks the required field");
-            }
-            (Some(written), Some(oneof)) => {
-                let first: &FieldDescriptor = first_of.entry(oneof).or_insert(written.clone());
-                let are_exclusive =
-                    oneof_of(first).is_some() && oneof_of(first) == oneof_of(&written);
-                if *first != written && !are_exclusive {
-                    let other = brief(&first.name());
-                    let why = format!(
-                        "the reader has it in a oneof with {other}, but the writer can set both"
-                    );
-                    return mismatch_at(&field.name(), why);
-                }
-            }
-            _ => {}
+        let written = writer.get_field(field.number());
+        if written.is_none() && field.is_required() {
+            return mismatch_at(&field.name(), "the writer lacks the required field");
+        }
+        let Some((written, oneof)) = written.zip(oneof_of(&field)) else {
+            continue;
+        };
+        let first: &FieldDescriptor = first_of.entry(oneof).or_insert(written.clone());
+        let are_exclusive = oneof_of(first).is_some() && oneof_of(first) == oneof_of(&written);
+        if *first != written && !are_exclusive {
+            let other = brief(&first.name());
+            let why =
+                format!("the reader has it in a oneof with {other}, but the writer can set both");
+            return mismatch_at(&field.name(), why);
         }
     }
     Ok(())
@@ -96,7 +83,7 @@ fn fields(reader: &FieldDescriptor, writer: &FieldDescriptor, pairs: &mut Pairs)
     if encoding != written {
         return differ("type", &encoding, &written);
     }
-    if is_required(reader) != is_required(writer) {
+    if reader.is_required() != writer.is_required() {
         return mismatch("the field is required in only one of the schemas");
     }
     match (reader.kind(), writer.kind()) {
@@ -127,10 +114,6 @@ fn encoding_of(field: &FieldDescriptor) -> String {
         Kind::Double => "double".into(),
         Kind::String | Kind::Bytes => "string or bytes".into(),
     }
-}
-
-fn is_required(field: &FieldDescriptor) -> bool {
-    field.cardinality() == Cardinality::Required
 }
 
 /// The index of the oneof of `field`, unless that only stands for proto3's `optional`.

@@ -27,6 +27,8 @@ pub(crate) use record::decode_message;
 /// The name of the schema's own file, which appears in error messages.
 const ROOT: &str = "schema";
 
+const EDITIONS: &str = "Protobuf editions are not supported: use proto2 or proto3 syntax";
+
 const FILE_DESCRIPTOR: &str = "google.protobuf.FileDescriptorProto";
 
 /// The largest text whose errors have a line and a column after parsing. The compiler searches the whole
@@ -50,7 +52,7 @@ impl ProtobufSchema {
             if let Some((name, _)) = names.next_back() {
                 let converted = sources.convert(&other.text)?;
                 let text = converted.unwrap_or_else(|| other.text.clone());
-                sources.0.insert(name.clone(), text);
+                sources.texts.insert(name.clone(), text);
             }
         }
         let converted_text = sources.convert(text)?;
@@ -85,9 +87,14 @@ fn not_a_descriptor(why: String) -> String {
     format!("it is neither .proto text nor a descriptor: {why}")
 }
 
-/// The texts that may be imported, by path.
+/// The files of a compilation, which works on a clone.
 #[derive(Clone, Default)]
-struct Sources(BTreeMap<String, String>);
+struct Sources {
+    /// The texts that may be imported, by path.
+    texts: BTreeMap<String, String>,
+    /// The estimated memory of the files that the compiler has opened.
+    memory: Cell<usize>,
+}
 
 impl Sources {
     /// If `text` is a descriptor in base64, returns it as `.proto` text.
@@ -111,19 +118,13 @@ impl Sources {
             return Err(format!("its text has more than {SCHEMA_BYTES_MAX} bytes"));
         }
         let mut sources = self.clone();
-        sources.0.insert(ROOT.to_owned(), text.to_owned());
-        let mut compiler = Compiler::with_file_resolver(Resolver {
-            sources,
-            memory: Cell::new(0),
-        });
-        match compiler.open_file(ROOT) {
-            Ok(compiler) => Ok(compiler
-                .descriptor_pool()
-                .get_file_by_name(ROOT)
-                .expect("it is open")),
-            Err(error) if error.is_parse() && text.lines().any(is_edition) => {
-                Err(print::EDITIONS.into())
+        sources.texts.insert(ROOT.to_owned(), text.to_owned());
+        match Compiler::with_file_resolver(sources).open_file(ROOT) {
+            Ok(compiler) => {
+                let file = compiler.descriptor_pool().get_file_by_name(ROOT);
+                Ok(file.expect("it is open"))
             }
+            Err(error) if error.is_parse() && text.lines().any(is_edition) => Err(EDITIONS.into()),
             Err(error) => {
                 // Only this form has the line and the column.
                 let mut why = format!("{error:?}").trim_matches('"').to_owned();
@@ -139,20 +140,13 @@ fn is_edition(line: &str) -> bool {
     rest.is_some_and(|rest| rest.trim_start().starts_with('='))
 }
 
-/// Opens the files of one compilation.
-struct Resolver {
-    sources: Sources,
-    /// The estimated memory of the files that it has opened.
-    memory: Cell<usize>,
-}
-
-impl FileResolver for Resolver {
+impl FileResolver for Sources {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
         // The decoder relies on the shapes of the well-known types, so no reference replaces them.
         if let Ok(file) = GoogleFileResolver::new().open_file(name) {
             return Ok(file);
         }
-        let text = self.sources.0.get(name).cloned().or_else(|| built_in(name));
+        let text = self.texts.get(name).cloned().or_else(|| built_in(name));
         let text = text.ok_or_else(|| protox::Error::file_not_found(name))?;
         let memory = self.memory.get() + memory_of(&text).map_err(protox::Error::new)?;
         self.memory.set(memory);

@@ -10,9 +10,6 @@ use std::fmt::{Display, Write};
 use prost_reflect::text_format::FormatOptions;
 use prost_reflect::{DynamicMessage, Kind, ReflectMessage, Value};
 
-pub(super) const EDITIONS: &str =
-    "Protobuf editions are not supported: use proto2 or proto3 syntax";
-
 /// The scalar types, by their number in `FieldDescriptorProto.Type`.
 const TYPES: &str = "? double float int64 uint64 int32 fixed64 fixed32 bool string ? ? bytes uint32 ? \
     sfixed32 sfixed64 sint32 sint64";
@@ -27,7 +24,7 @@ pub(super) fn file(file: &DynamicMessage) -> Result<String, String> {
     let file = Node(file);
     let syntax = match file.text("syntax") {
         "" => "proto2",
-        "editions" => return Err(EDITIONS.to_owned()),
+        "editions" => return Err(super::EDITIONS.to_owned()),
         syntax => syntax,
     };
     let mut printer = Printer {

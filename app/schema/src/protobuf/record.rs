@@ -55,9 +55,9 @@ impl ProtobufSchema {
         check_required(&message)?;
         let indexes = if indexes == [0] { &[] } else { indexes };
         put_long(indexes.len() as i64, out);
-        indexes
-            .iter()
-            .for_each(|index| put_long(*index as i64, out));
+        for index in indexes {
+            put_long(*index as i64, out);
+        }
         message.encode(out).map_err(|error| error.to_string())
     }
 
@@ -66,14 +66,11 @@ impl ProtobufSchema {
         let Some(name) = name else {
             return self.message_at(&[0], true).map(|_| vec![0]);
         };
-        let pool = self.file.parent_pool();
-        let message = [
-            name.to_owned(),
-            format!("{}.{name}", self.file.package_name()),
-        ]
-        .iter()
-        .filter_map(|full| pool.get_message_by_name(full))
-        .find(|message| message.parent_file() == self.file);
+        let own = |full: &str| {
+            let message = self.file.parent_pool().get_message_by_name(full);
+            message.filter(|message| message.parent_file() == self.file)
+        };
+        let message = own(name).or_else(|| own(&format!("{}.{name}", self.file.package_name())));
         let message = message.ok_or_else(|| format!("the schema has no message {name}"))?;
         // The path alternates between the number of a descriptor's field and an index.
         let indexes = message.path().iter().skip(1).step_by(2);
@@ -102,47 +99,34 @@ impl ProtobufSchema {
         }
     }
 
-    fn message_at(
-        &self,
-        indexes: &[usize],
-        counts_entries: bool,
-    ) -> Result<MessageDescriptor, String> {
-        let (first, rest) = indexes.split_first().unwrap_or((&0, &[]));
-        let child = |parent: MessageDescriptor, index: &usize| {
-            let children = parent.child_messages();
-            children
-                .filter(|child| counts_entries || !child.is_map_entry())
-                .nth(*index)
-        };
-        let message = self.file.messages().nth(*first);
-        let message = message.and_then(|message| rest.iter().try_fold(message, child));
-        let missing = || format!("the schema has no message at the indexes {indexes:?}");
-        message
-            .filter(|message| !message.is_map_entry())
-            .ok_or_else(missing)
+    fn message_at(&self, path: &[usize], counts_maps: bool) -> Result<MessageDescriptor, String> {
+        let (first, rest) = path.split_first().unwrap_or((&0, &[]));
+        let counts = |child: &MessageDescriptor| counts_maps || !child.is_map_entry();
+        let mut message = self.file.messages().nth(*first);
+        for index in rest {
+            message = message.and_then(|parent| parent.child_messages().filter(counts).nth(*index));
+        }
+        let message = message.filter(|message| !message.is_map_entry());
+        message.ok_or_else(|| format!("the schema has no message at the indexes {path:?}"))
     }
 }
 
 /// Other libraries do not read a message that lacks a required field.
 fn check_required(message: &DynamicMessage) -> Result<(), String> {
     use prost_reflect::{ReflectMessage, Value};
-    let descriptor = message.descriptor();
-    if let Some(field) =
-        (descriptor.fields()).find(|field| field.is_required() && !message.has_field(field))
-    {
-        return Err(format!(
-            "the required field {} is missing",
-            field.full_name()
-        ));
+    for field in message.descriptor().fields() {
+        if field.is_required() && !message.has_field(&field) {
+            let name = field.full_name();
+            return Err(format!("the required field {name} is missing"));
+        }
     }
     let values = message.fields().flat_map(|(_, value)| match value {
         Value::List(items) => Vec::from_iter(items),
         Value::Map(entries) => Vec::from_iter(entries.values()),
         single => vec![single],
     });
-    values
-        .filter_map(Value::as_message)
-        .try_for_each(check_required)
+    let mut messages = values.filter_map(Value::as_message);
+    messages.try_for_each(check_required)
 }
 
 /// Decodes `bytes`, if that stays within the limits.
