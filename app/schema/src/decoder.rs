@@ -98,17 +98,14 @@ impl Decoder {
         let Some(name) = Name::parse(message.name).filter(|_| !message.value.is_empty()) else {
             return self.by_id(lookup, message.name, message.value);
         };
-        match self.births.decode(lookup, name, message) {
-            Ok(text) => Ok(Decoded::Json {
+        Ok(match usable(self.births.decode(lookup, name, message))? {
+            Ok(text) => Decoded::Json {
                 text,
                 format: "Sparkplug B",
                 schema_id: None,
-            }),
-            Err(LookupError::Unusable(why)) => {
-                Ok(Decoded::Failed(format!("it is not Sparkplug B: {why}")))
-            }
-            Err(LookupError::Unavailable(why)) => Err(why),
-        }
+            },
+            Err(why) => Decoded::Failed(format!("it is not Sparkplug B: {why}")),
+        })
     }
 
     /// Decodes a key, which only a schema id can describe.

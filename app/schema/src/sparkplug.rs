@@ -56,37 +56,23 @@ fn birth_kind(kind: &str) -> Option<&'static str> {
 }
 
 /// A topic name `spBv1.0/GROUP/TYPE/NODE[/DEVICE]` whose payload is Sparkplug B.
-#[derive(Clone, Copy)]
-pub(crate) struct Name<'a> {
-    group: &'a str,
-    kind: &'a str,
-    birth_kind: &'static str,
-    /// The edge node, and the device if there is one.
-    source: &'a str,
+pub(crate) struct Name {
+    /// The topic name of the birth message of its edge node or device.
+    birth: String,
+    is_birth: bool,
 }
 
-impl<'a> Name<'a> {
-    pub(crate) fn parse(name: &'a [u8]) -> Option<Self> {
-        let rest = name
-            .strip_prefix(NAMESPACE.as_bytes())?
-            .strip_prefix(b"/")?;
-        let (group, rest) = str::from_utf8(rest).ok()?.split_once('/')?;
+impl Name {
+    pub(crate) fn parse(name: &[u8]) -> Option<Self> {
+        let rest = str::from_utf8(name.strip_prefix(NAMESPACE.as_bytes())?).ok()?;
+        let (group, rest) = rest.strip_prefix('/')?.split_once('/')?;
         let (kind, source) = rest.split_once('/')?;
         let is_name = !group.contains(['+', '#']) && !source.contains(['+', '#']);
         let birth_kind = birth_kind(kind).filter(|_| is_name)?;
         Some(Self {
-            group,
-            kind,
-            birth_kind,
-            source,
+            birth: format!("{NAMESPACE}/{group}/{birth_kind}/{source}"),
+            is_birth: kind == birth_kind,
         })
-    }
-
-    fn of_birth(self) -> String {
-        format!(
-            "{NAMESPACE}/{}/{}/{}",
-            self.group, self.birth_kind, self.source
-        )
     }
 }
 
@@ -113,16 +99,12 @@ impl Birth {
                 continue;
             };
             birth.len += 2 * (ENTRY_BYTES + name.len());
-            (birth.names).extend(
-                metric["alias"]
-                    .as_u64()
-                    .map(|alias| (alias, name.to_owned())),
-            );
-            (birth.types).extend(
-                metric["datatype"]
-                    .as_u64()
-                    .map(|kind| (name.to_owned(), kind)),
-            );
+            if let Some(alias) = metric["alias"].as_u64() {
+                birth.names.insert(alias, name.to_owned());
+            }
+            if let Some(kind) = metric["datatype"].as_u64() {
+                birth.types.insert(name.to_owned(), kind);
+            }
         }
         birth
     }
@@ -140,28 +122,27 @@ impl Births {
     pub(crate) fn decode(
         &mut self,
         lookup: &mut dyn Lookup,
-        name: Name<'_>,
+        name: Name,
         message: Message<'_>,
     ) -> Result<String, LookupError> {
-        let (payload, birth_name) = (parse(message.value), name.of_birth());
-        if name.kind == name.birth_kind {
-            self.insert(&birth_name, Birth::of(message.time_ms, &payload));
+        let payload = parse(message.value);
+        if name.is_birth {
+            self.insert(&name.birth, Birth::of(message.time_ms, &payload));
         }
         let mut payload = payload.map_err(LookupError::Unusable)?;
-        let metrics = payload.get_mut("metrics").and_then(Value::as_array_mut);
-        let metrics = metrics.map(Vec::as_mut_slice).unwrap_or_default();
+        let metrics = items(payload.get_mut("metrics"));
         let is_whole = |metric: &Value| !metric["name"].is_null() && !metric["datatype"].is_null();
-        if !metrics.iter().all(is_whole) && !self.by_name.contains_key(&birth_name) {
-            let stored = match lookup.last_message(&birth_name, message.time_ms) {
+        if !metrics.iter().all(is_whole) && !self.by_name.contains_key(&name.birth) {
+            let stored = match lookup.last_message(&name.birth, message.time_ms) {
                 Err(LookupError::Unusable(_)) => None,
                 result => result?,
             };
             let birth = stored.map(|(time_ms, bytes)| Birth::of(time_ms, &parse(&bytes)));
-            self.insert(&birth_name, birth.unwrap_or_default());
+            self.insert(&name.birth, birth.unwrap_or_default());
         }
         let (len_max, mut len) = (json_bytes_max(message.value.len()), 0);
         for metric in metrics.iter_mut().filter_map(Value::as_object_mut) {
-            len += (self.by_name.get(&birth_name)).map_or(0, |birth| complete(metric, birth));
+            len += (self.by_name.get(&name.birth)).map_or(0, |birth| complete(metric, birth));
             if len > len_max {
                 return Err(LookupError::Unusable(too_large(len_max)));
             }
@@ -203,6 +184,12 @@ fn parse(bytes: &[u8]) -> Result<Value, String> {
     (written.and_then(|()| serde_json::from_slice(&text))).map_err(|error| error.to_string())
 }
 
+/// The items of a repeated field, which is absent if it has none.
+fn items(field: Option<&mut Value>) -> &mut [Value] {
+    let items = field.and_then(Value::as_array_mut);
+    items.map(Vec::as_mut_slice).unwrap_or_default()
+}
+
 /// Adds the name and the type from `birth`. Returns the size of what it added.
 fn complete(metric: &mut Map<String, Value>, birth: &Birth) -> usize {
     let alias = metric.get("alias").and_then(Value::as_u64);
@@ -210,10 +197,8 @@ fn complete(metric: &mut Map<String, Value>, birth: &Birth) -> usize {
     if let Some(name) = name {
         metric.entry("name").or_insert_with(|| name.clone().into());
     }
-    let known = metric
-        .get("name")
-        .and_then(|name| birth.types.get(name.as_str()?));
-    if let Some(kind) = known {
+    let known = metric.get("name").and_then(Value::as_str);
+    if let Some(kind) = known.and_then(|name| birth.types.get(name)) {
         metric.entry("datatype").or_insert((*kind).into());
     }
     name.map_or(0, String::len)
@@ -222,29 +207,20 @@ fn complete(metric: &mut Map<String, Value>, birth: &Birth) -> usize {
 /// Replaces each typed field such as `int_value` by `value`, and the numbers of types by their names.
 fn simplify(json: &mut Value) {
     let object = match json {
-        Value::Array(items) => return items.iter_mut().for_each(simplify),
+        Value::Array(array) => return array.iter_mut().for_each(simplify),
         Value::Object(object) => object,
         _ => return,
     };
     // The elements of a data set have the types of its columns.
-    let columns = object
-        .get("types")
-        .and_then(Value::as_array)
-        .cloned()
-        .unwrap_or_default();
-    for row in (object.get_mut("rows").and_then(Value::as_array_mut))
-        .into_iter()
-        .flatten()
-    {
-        let elements = row.get_mut("elements").and_then(Value::as_array_mut);
-        for (element, kind) in elements.into_iter().flatten().zip(&columns) {
+    let columns = items(object.get_mut("types")).to_vec();
+    for row in items(object.get_mut("rows")) {
+        for (element, kind) in items(row.get_mut("elements")).iter_mut().zip(&columns) {
             element["type"] = kind.clone();
         }
     }
     object.values_mut().for_each(simplify);
-    let kind = ["datatype", "type"]
-        .iter()
-        .find_map(|key| object.get(*key)?.as_u64());
+    let kind = object.get("datatype").or(object.get("type"));
+    let kind = kind.and_then(Value::as_u64);
     let typed = object.keys().find(|key| key.ends_with("_value")).cloned();
     match (typed.as_deref(), kind) {
         // Without the type, it is unknown whether the number has a sign.
