@@ -129,6 +129,20 @@ fn a_record_or_a_comparison_beyond_a_limit_is_refused_with_the_reason() {
 }
 
 #[test]
+fn a_group_in_a_oneof_is_part_of_the_fingerprint() {
+    let fingerprint = |number: u32| {
+        let text = format!(
+            "message M {{ message A {{}} oneof o {{ int32 a = 1; group G = {number} {{}} }} }}"
+        );
+        let schema = parse(Protobuf, &text).unwrap();
+        let descriptor = parse(Protobuf, &schema.serialized("f").unwrap()).unwrap();
+        assert_eq!(descriptor.fingerprint(), schema.fingerprint());
+        schema.fingerprint()
+    };
+    assert_ne!(fingerprint(2), fingerprint(3));
+}
+
+#[test]
 fn a_descriptor_is_the_schema_of_its_text_with_every_import() {
     let files = "calendar_period color date datetime dayofweek decimal expr fraction interval latlng localized_text money \
         month phone_number postal_address quaternion timeofday";

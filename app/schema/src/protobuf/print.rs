@@ -166,7 +166,7 @@ impl Printer {
     /// What both a file and a message can contain.
     fn declarations(&mut self, parent: Node<'_>, scope: &mut Scope<'_>) {
         for field in parent.children("extension") {
-            self.messages_before(field, scope);
+            self.messages_until(scope.implicit(field).unwrap_or(0), scope);
             self.open(format!("extend {}", field.text("extendee")));
             self.field(field, scope);
             self.close();
@@ -182,10 +182,6 @@ impl Printer {
             self.reserved(enumeration, 0);
             self.close();
         }
-    }
-
-    fn messages_before(&mut self, field: Node<'_>, scope: &mut Scope<'_>) {
-        self.messages_until(scope.implicit(field).unwrap_or(0), scope);
     }
 
     fn messages_until(&mut self, end: usize, scope: &mut Scope<'_>) {
@@ -204,7 +200,8 @@ impl Printer {
         let oneofs = Vec::from_iter(message.children("oneof_decl"));
         let fields = Vec::from_iter(message.children("field"));
         for run in fields.chunk_by(|a, b| oneof_of(*a).is_some() && oneof_of(*a) == oneof_of(*b)) {
-            self.messages_before(run[0], scope);
+            let implicit = run.iter().find_map(|field| scope.implicit(*field));
+            self.messages_until(implicit.unwrap_or(0), scope);
             let oneof = oneof_of(run[0]).and_then(|index| oneofs.get(index));
             if let Some(oneof) = oneof {
                 self.open(format!("oneof {}", oneof.name()));
@@ -246,7 +243,7 @@ impl Printer {
         let Some(index) = scope.implicit(field) else {
             return self.line(format!("{label}{} {name} {end};", field.type_name()));
         };
-        // Inside a oneof no message can be declared, so one may still precede this.
+        // No text compiles to a descriptor with a message between two groups of a oneof.
         if index != scope.printed_count {
             return self.line("a group of a oneof follows a message");
         }
