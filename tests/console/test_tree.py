@@ -118,6 +118,19 @@ def test_a_filter_has_a_chart_with_gaps_and_a_download_that_is_whole_or_fails(ta
     tab.sees("No numbers were found")
 
 
+@pytest.mark.parametrize("age_s, fitting", [(10, ("1m", "5m")), (400, ("15m",)), (2000, ("1h",))])
+def test_a_chart_opens_on_the_range_that_fits_its_numbers(tab, brokers, age_s, fitting):
+    name, start_ms = f"new/{age_s}", int(time.time() - age_s) * 1000
+    brokers.produce("mqtt.messages", [{"key": name, "value": str(n), "timestamp": start_ms + 1000 * n} for n in range(10)])
+    tab.go("/mqtt/tree", path=name)
+    tab.sees("10 messages", within=".numbers")
+    # On a loaded machine, the first minute may be over.
+    assert tab.evaluate("document.querySelector('[name=range]').value") in fitting
+    tab.save(f"chart-{age_s}")
+    tab.choose("range", "1h")
+    tab.sees("10 messages", "of each 7.2 s", within=".numbers")
+
+
 def test_of_a_million_names_the_most_recent_are_shown(tab, brokers):
     records = (json.dumps({"key": f"fleet/{n // 1000:03}/{n % 1000:03}", "value": "1"}) for n in range(NAME_COUNT))
     brokers.run("produce", "mqtt.messages", "-i", "jsonl", "-p", 0, text="\n".join(records))

@@ -18,6 +18,8 @@ import { apiMessage, notice, pending, select } from "../ui/widgets.js";
  */
 
 const RANGES = [
+  ["1m", "Last minute"],
+  ["5m", "Last 5 minutes"],
   ["15m", "Last 15 minutes"],
   ["1h", "Last hour"],
   ["24h", "Last 24 hours"],
@@ -26,7 +28,8 @@ const RANGES = [
 ];
 const PARTIAL =
   "Some series are missing: a chart has at most 100, with names of up to 1 KiB. Narrow the filter, or download the messages.";
-const REFRESH_MS = 30_000;
+/** @type {Record<string, number>} A longer range is too much work for the broker to repeat unasked. */
+const REFRESH_MS = { "1m": 5000, "5m": 10_000, "15m": 30_000, "1h": 30_000 };
 const SERIES_SHOWN = 8;
 
 /** @type {Map<string, boolean>} The series that the user has switched on or off. */
@@ -45,12 +48,9 @@ const number = (value) =>
 /** @param {string} filter */
 export function chartSection(filter) {
   const [from, to] = ["since", "until"].map((name) => Date.parse(param(name) ?? ""));
-  const range = from > 0 && to > 0 ? "custom" : choice("range", ["1h", "15m", "24h", "7d"]);
+  const range = from > 0 && to > 0 ? "custom" : presetRange(filter);
   const bounds = range === "custom" ? { since: iso(from), until: iso(to) } : { since: range };
-  // A long range is too much work for the broker to repeat unasked.
-  const intervalMs = ["15m", "1h"].includes(range) ? REFRESH_MS : Infinity;
-  const options = { intervalMs, isSlow: true, isBackground: true };
-  const result = from >= to ? null : query("history/chart", { filter, ...bounds }, options);
+  const result = from >= to ? null : chartQuery(filter, bounds);
   /** @type {?Chart} */
   const chart = result?.data;
   const charted = chart ? { since: iso(chart.since_ms), until: iso(chart.until_ms) } : bounds;
@@ -78,6 +78,26 @@ export function chartSection(filter) {
     result && downloadButtons({ filter, ...charted }),
     download.error && notice("bad", apiMessage(download.error)),
   );
+}
+
+/** @type {(filter: string, bounds: {since: string, until?: string}) => {data: ?Chart, error: any}} */
+function chartQuery(filter, bounds) {
+  const intervalMs = REFRESH_MS[bounds.since] ?? Infinity;
+  const options = { intervalMs, isSlow: true, isBackground: true };
+  return query("history/chart", { filter, ...bounds }, options);
+}
+
+/**
+ * The range that the user has chosen, or else the shortest with all numbers of the last hour.
+ * @param {string} filter
+ */
+function presetRange(filter) {
+  if (param("range")) return choice("range", ["1h", "1m", "5m", "15m", "24h", "7d"]);
+  const hour = chartQuery(filter, { since: "1h" }).data;
+  if (!hour?.series.length) return "1h";
+  const firstMs = Math.min(...hour.series.map(({ points }) => points[0].time_ms));
+  const minutes = [1, 5, 15].find((span) => hour.until_ms - firstMs < span * 60_000);
+  return minutes ? `${minutes}m` : "1h";
 }
 
 /** Cancels the download, and forgets its error. */
