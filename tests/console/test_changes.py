@@ -103,6 +103,24 @@ def test_only_the_changes_that_the_acls_allow_are_offered(tab, brokers):
         assert tab.evaluate("document.querySelectorAll('#create, #delete, #reset, .row-actions').length") == 0, page
 
 
+@pytest.mark.parametrize("operations, offered", [
+    ("describe,alter-configs", ["/quotas"]),
+    ("alter,describe-configs", ["/users", "/acls"]),
+    ("alter,alter-configs", ["/users", "/acls", "/quotas", "/mqtt/rules", "/mqtt/bridges"]),
+])
+def test_each_right_on_the_cluster_offers_its_own_changes(tab, brokers, operations, offered):
+    user = operations.replace(",", "-and-")
+    create_user(brokers, user)
+    brokers.run("acl", "allow", user, operations, "cluster")
+    become(tab, brokers, user)
+    # The rights come with the brokers.
+    tab.go("/brokers")
+    tab.sees("Broker 1")
+    for page in "/users", "/acls", "/quotas", "/mqtt/rules", "/mqtt/bridges":
+        tab.go(page)
+        assert tab.count_of("#create") == (page in offered), page
+
+
 @pytest.mark.parametrize("encoding, payload", [("text", ""), ("hex", " ")])
 def test_an_empty_retained_message_is_sent_only_after_a_question(tab, brokers, encoding, payload):
     def retained():

@@ -37,6 +37,14 @@ export function may(change) {
   return clusterQuery().data?.rights[`can_${change}`] === true;
 }
 
+/**
+ * Whether the ACLs allow a change of a privileged setting, such as the mapping rules and bridges.
+ * @returns {boolean}
+ */
+export function mayChangePrivileged() {
+  return may("alter") && may("alter_configs");
+}
+
 /** Why leaders and in-sync replicas may have changed unnoticed, if they may. */
 export function metadataCaveat() {
   const { offline, health } = clusterQuery().data ?? {};

@@ -1,7 +1,7 @@
 // The bridges to other MQTT brokers.
 
 import { post } from "../api.js";
-import { may } from "../cluster.js";
+import { mayChangePrivileged } from "../cluster.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
 import { query } from "../store.js";
@@ -18,7 +18,7 @@ export function bridgesPage() {
   return listPage({
     title: "Bridges",
     text: "A bridge forwards messages to or from another MQTT broker.",
-    actions: may("alter_configs") && action("create", "Add bridge", () => setBridge(null), "primary"),
+    actions: mayChangePrivileged() && action("create", "Add bridge", () => setBridge(null), "primary"),
     noun: "bridge",
     source,
     rows: source.data?.bridges.map(withParts),
@@ -50,7 +50,7 @@ export function bridgesPage() {
         isNumber: true,
         cell: (row) => figure(row.status?.backlog, count, backlogCaveat(row.status)),
       },
-      ...actionColumn(may("alter_configs"), (row) => [
+      ...actionColumn(mayChangePrivileged(), (row) => [
         ["edit", `Edit ${row.name}`, () => setBridge(row)],
         ["delete", `Delete ${row.name}`, () => deleteBridge(row)],
       ]),

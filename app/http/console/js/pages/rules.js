@@ -1,7 +1,7 @@
 // The rules that map MQTT topic names to Kafka topics.
 
 import { post } from "../api.js";
-import { may } from "../cluster.js";
+import { mayChangePrivileged } from "../cluster.js";
 import { h } from "../dom.js";
 import { spelled } from "../names.js";
 import { action, actionColumn, optionalNumber } from "../ui/dialog.js";
@@ -18,7 +18,7 @@ export function rulesPage() {
   return listPage({
     title: "Mapping rules",
     text: "The first rule that matches an MQTT topic name selects its Kafka topic.",
-    actions: may("alter_configs") && action("create", "Add rule", () => setRule(null), "primary"),
+    actions: mayChangePrivileged() && action("create", "Add rule", () => setRule(null), "primary"),
     warning:
       data?.pending.length > 0 &&
       `Earlier rules still apply to these unavailable partitions: ${data.pending.map((one) => one.join("-")).join(", ")}.`,
@@ -45,7 +45,7 @@ export function rulesPage() {
         hint: "The levels of the MQTT topic name that select the partition",
         cell: (rule) => !rule.expose && (rule.hashed_levels.join(", ") || h("span.absent", "all")),
       },
-      ...actionColumn(may("alter_configs"), (rule) =>
+      ...actionColumn(mayChangePrivileged(), (rule) =>
         rule.filter
           ? [
               ["edit", `Edit ${rule.filter}`, () => setRule(rule)],
