@@ -44,6 +44,15 @@ def test_a_dialog_does_not_overwrite_a_change_that_was_made_elsewhere(tab, broke
     assert brokers.run(command[0], "list") == before
 
 
+def test_saving_a_rule_keeps_it_behind_one_that_was_added_elsewhere(tab, brokers):
+    brokers.run("map", "set", "yard/#", "yard", "--hash", "1,2")
+    tab.go("/mqtt/rules", q="yard")
+    tab.enter("[title='Edit yard/#']", levels="2")
+    brokers.run("map", "set", "yard/gate/#", "gate")
+    tab.submit()
+    tab.rows(lambda rows: [(row[1], row[4]) for row in rows] == [("yard/gate/#", "all"), ("yard/#", "2")])
+
+
 def test_a_dialog_does_not_bring_back_a_deleted_user_bridge_or_group(tab, brokers):
     create_user(brokers, "gone")
     tab.go("/users")

@@ -1,6 +1,6 @@
 // The rules that map MQTT topic names to Kafka topics.
 
-import { post } from "../api.js";
+import { get, post } from "../api.js";
 import { mayChangePrivileged } from "../cluster.js";
 import { h } from "../dom.js";
 import { spelled } from "../names.js";
@@ -105,18 +105,32 @@ function setRule(rule) {
         isHalf: true,
       },
     ],
-    submit: ({ kind, filter, topic, levels, position }) =>
+    submit: async ({ kind, filter, topic, levels, position }) =>
       post("admin/rules/set", {
         filter,
         topic,
         expose: kind === "expose",
         hashed_levels: levels ? levels.split(",").map(Number) : [],
-        position: optionalNumber(position),
+        position:
+          rule && Number(position) === rule.position
+            ? await presentPosition(rule)
+            : optionalNumber(position),
         expected: rule?.text ?? null,
       }),
     done: (_, { position }) => `Saved the rule at position ${position}.`,
     warnings: ({ warnings }) => warnings,
   };
+}
+
+/**
+ * Where a rule is now. Rules may have been added or moved since its dialog was opened, and its
+ * old position would undo that.
+ * @param {{filter: string}} rule
+ * @returns {Promise<?number>} null if the rule is gone.
+ */
+async function presentPosition({ filter }) {
+  const { rules } = await get("admin/rules");
+  return rules.findIndex((/** @type {{filter: string}} */ one) => one.filter === filter) + 1 || null;
 }
 
 function deleteRule({ filter, topic, text }) {
