@@ -1,5 +1,7 @@
 """A number or a green state is true, or is shown as unknown or partial."""
 
+import json
+
 import pytest
 
 from harness.mqtt.raw import Raw
@@ -161,6 +163,33 @@ def test_a_session_shows_what_it_lost_and_what_is_not_counted(tab, brokers):
         tab.go("/mqtt/session", client_id=name)
         tab.enter("#delete")
         tab.sees(text, within="dialog")
+
+
+@pytest.mark.parametrize("code, pages", [
+    ("link_holds_writers", ["/topic", "/topics", "/links", "/mqtt/bridges"]),
+    ("link_backlog", ["/topic", "/topics", "/links", "/mqtt/bridges"]),
+    ("mqtt_sessions_ended", ["/mqtt/sessions"]),
+])
+def test_a_backlog_that_holds_writers_or_is_lost_shows_on_the_pages_that_it_concerns(tab, brokers, code, pages):
+    held, free = f"held.{code}", f"free.{code}"
+    brokers.run("topic", "create", held, free)
+    brokers.run("link", "add", code, "--to", "127.0.0.1:1", "--topics", held)
+    brokers.run("bridge", "add", code, "mqtt://127.0.0.1:1", "out=held/#", "local.user=admin")
+    # The real reasons need a volume that is nearly full.
+    reason = json.dumps({"code": code, "severity": "degraded", "message": "The backlog is large.", "brokers": [1], "details": [held]})
+    tab.evaluate(f"""(original => fetch = async (url, options) => {{
+        const response = await original(url, options);
+        if (url !== 'api/cluster') return response;
+        const cluster = await response.json();
+        cluster.health.reasons.push({reason});
+        return Response.json(cluster);
+    }})(fetch.bind(window)), 0""")
+    for page in pages:
+        tab.go(page, name=held)
+        tab.sees(f"The backlog is large. Among the affected: {held}.")
+    tab.go("/topic", name=free)
+    assert "The backlog is large" not in tab.sees(free, "Retention")
+    brokers.run("bridge", "remove", code, "--yes")
 
 
 def test_counts_that_the_acls_may_reduce_are_lower_bounds(tab, brokers):

@@ -3,6 +3,12 @@
 import { Throughput } from "./rates.js";
 import { query } from "./store.js";
 import { HIDDEN, OUTDATED } from "./ui/figure.js";
+import { apiMessage, notice } from "./ui/widgets.js";
+
+/** @typedef {{code: string, severity: string, message: string, details: string[]}} Reason */
+
+/** The health codes of a backlog that makes writers wait, now or soon. Their details are topics. */
+export const HELD_BACKLOG = ["link_holds_writers", "link_backlog"];
 
 const DEFAULT_ADDRESSES = { kafka: "127.0.0.1:9092", mqtt: "127.0.0.1:1883" };
 
@@ -50,6 +56,25 @@ export function metadataCaveat() {
   const { offline, health } = clusterQuery().data ?? {};
   const isCutOff = health?.reasons.some(({ code }) => code === "no_controller");
   return (offline === null || isCutOff) && OUTDATED;
+}
+
+/**
+ * Repeats the health reasons with one of `codes`, for a page that would look fine without them.
+ * @param {string[]} codes
+ * @param {?string} subject Keeps only the reasons that name it.
+ */
+export function healthNotices(codes, subject = null) {
+  /** @type {Reason[]} */
+  const reasons = clusterQuery().data?.health.reasons ?? [];
+  return reasons
+    .filter(({ code, details }) => codes.includes(code) && (!subject || details.includes(subject)))
+    .map(({ severity, message, details }) =>
+      notice(
+        severity === "warning" ? "warn" : "bad",
+        apiMessage(message),
+        details.length > 0 && ` Among the affected: ${details.join(", ")}.`,
+      ),
+    );
 }
 
 /** Discards the history, which another user may not be allowed to see. */

@@ -1,7 +1,7 @@
 // The bridges to other MQTT brokers.
 
 import { post } from "../api.js";
-import { mayChangePrivileged } from "../cluster.js";
+import { HELD_BACKLOG, healthNotices, mayChangePrivileged } from "../cluster.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
 import { query } from "../store.js";
@@ -19,6 +19,7 @@ export function bridgesPage() {
     title: "Bridges",
     text: "A bridge forwards messages to or from another MQTT broker.",
     actions: mayChangePrivileged() && action("create", "Add bridge", () => setBridge(null), "primary"),
+    notices: source.data?.bridges.length > 0 && healthNotices(HELD_BACKLOG),
     noun: "bridge",
     source,
     rows: source.data?.bridges.map(withParts),

@@ -1,6 +1,7 @@
 // The links to other Kafka clusters, and the sites that push to this one.
 // Only the command line changes them.
 
+import { HELD_BACKLOG, healthNotices } from "../cluster.js";
 import { h } from "../dom.js";
 import { count, duration } from "../format.js";
 import { HIDDEN, UNREPORTED, figure, status } from "../ui/figure.js";
@@ -25,6 +26,7 @@ export function linksPage() {
     title: "Links",
     text: "A link pushes topics to another Kafka cluster, or mirrors its topics with equal offsets.",
     isReadOnly: true,
+    notices: rows?.length > 0 && healthNotices(HELD_BACKLOG),
     noun: "link",
     source,
     rows,

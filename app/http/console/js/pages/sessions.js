@@ -1,6 +1,6 @@
 // The list of MQTT sessions, and one session with its subscriptions.
 
-import { addressOption, may } from "../cluster.js";
+import { addressOption, healthNotices, may } from "../cluster.js";
 import { h } from "../dom.js";
 import { UNKNOWN, count, duration, plural, timestamp } from "../format.js";
 import { spelled } from "../names.js";
@@ -30,6 +30,8 @@ const PAGE_LEN = 50;
 const SEARCH_DELAY_MS = 200;
 // MQTT 5, section 3.1.2.11.2: a session with this expiry interval does not expire.
 const NEVER_EXPIRES_S = 0xffffffff;
+// An ended session is in no list, so only health tells of it.
+const LOSS_CODES = ["mqtt_backlog_at_risk", "mqtt_sessions_ended", "mqtt_unread_deleted"];
 
 const COLUMNS = [
   {
@@ -80,6 +82,7 @@ export function sessionsPage() {
   const value = choice("state", Object.keys(STATES));
   const content = [
     pageHeader("MQTT sessions"),
+    healthNotices(LOSS_CODES),
     isComplete === false && notice("warn", "A broker is unavailable, so sessions may be missing."),
     h(
       "section.card",

@@ -1,6 +1,6 @@
 // One topic: its key figures, and tabs for partitions, messages, consumer groups and settings.
 
-import { addressOption, sessionQuery } from "../cluster.js";
+import { HELD_BACKLOG, addressOption, healthNotices, sessionQuery } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, difference, duration, plural, rate, sum } from "../format.js";
 import { UNCOMMITTED } from "../lag.js";
@@ -99,6 +99,7 @@ function loadedTopic({ data: topic, earlier }) {
   ];
   return [
     pageHeader(name, { chips, text, actions }),
+    healthNotices(HELD_BACKLOG, name),
     tabs(
       all.map((tab) => ({
         ...tab,

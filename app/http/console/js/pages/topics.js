@@ -1,6 +1,6 @@
 // The list of topics.
 
-import { addressOption, may, metadataCaveat } from "../cluster.js";
+import { HELD_BACKLOG, addressOption, healthNotices, may, metadataCaveat } from "../cluster.js";
 import { h } from "../dom.js";
 import { bytes, count, plural, rate } from "../format.js";
 import { topicsWithRates } from "../rates.js";
@@ -100,6 +100,7 @@ export function topicsPage() {
   const found = listed?.filter((topic) => matchesSearch(topic.name));
   const content = [
     pageHeader("Topics", { actions: may("create_topics") && action("create", "Create topic", createTopic, "primary") }),
+    healthNotices(HELD_BACKLOG),
     h(
       "section.card",
       h(

@@ -41,6 +41,7 @@ export function listPage({
   text,
   actions,
   warning,
+  notices,
   caveat,
   source,
   rows,
@@ -63,6 +64,7 @@ export function listPage({
     pageHeader(title, { text, actions: rows && actions }),
     !isReadOnly && modeNotice(),
     warning && notice("warn", warning),
+    notices,
     h(
       "section.card",
       h(
