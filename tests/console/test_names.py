@@ -54,6 +54,17 @@ def test_a_space_is_shown_in_a_group_and_in_the_tree(tab, brokers):
     tab.sees("hall␣/lamp", within=".panel h2")
 
 
+def test_a_space_is_shown_in_a_subject_and_in_the_series_of_a_chart(tab, brokers):
+    (schema := brokers.directory / "int.avsc").write_text('"int"')
+    brokers.run("schema", "register", "tank-value ", schema)
+    for name in ("tank/level", "tank/level "):
+        brokers.run("pub", name, '{"cm ": 1}', "-q", 1)
+    tab.go("/mqtt/tree", path="tank/+")
+    tab.sees("tank/level cm␣", "tank/level␣ cm␣", within=".numbers")
+    tab.go("/mqtt/tree", publish="mqtt")
+    tab.sees("tank-value␣", within="[name=valueSubject]")
+
+
 @pytest.mark.parametrize("path, fields", [("/acls", {"name": "orders", "operation": "write"}), ("/quotas", {"consumer_byte_rate": "1MiB"})])
 def test_a_rule_for_a_user_who_does_not_exist_gets_a_note(tab, brokers, path, fields):
     create_user(brokers, "dave")

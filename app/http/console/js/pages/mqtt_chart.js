@@ -3,6 +3,7 @@
 import { getFile } from "../api.js";
 import { h, redraw } from "../dom.js";
 import { UNKNOWN, count, duration, plural, timestamp } from "../format.js";
+import { spelled } from "../names.js";
 import { choice, linkHere, navigate, param } from "../router.js";
 import { query } from "../store.js";
 import { GRID_STEPS, HEIGHT, WIDTH, frame, pointedAt, roundUp } from "../ui/chart.js";
@@ -52,7 +53,7 @@ export function chartSection(filter) {
   const bounds = range === "custom" ? { since: iso(from), until: iso(to) } : { since: range };
   const result = from >= to ? null : chartQuery(filter, bounds);
   /** @type {?Chart} */
-  const chart = result?.data;
+  const chart = result?.data ?? null;
   const charted = chart ? { since: iso(chart.since_ms), until: iso(chart.until_ms) } : bounds;
   /** @param {Change} event */
   const onchange = ({ target: { value } }) => {
@@ -73,7 +74,7 @@ export function chartSection(filter) {
     !result && notice("warn", "The end of the range must be after its start."),
     result && (chart ? findings(chart, filter) : pending(result)),
     chart &&
-      result.error &&
+      result?.error &&
       notice("bad", "The chart is outdated. ", apiMessage(result.error.message)),
     result && downloadButtons({ filter, ...charted }),
     download.error && notice("bad", apiMessage(download.error)),
@@ -173,7 +174,8 @@ function plot({ since_ms, until_ms, step_ms, series: all }) {
   const position = (point) => (point.time_ms - since_ms) / (until_ms - since_ms);
   const series = all.map((one, index) => {
     const key = JSON.stringify([one.name, one.field]);
-    const label = all[0].name === all.at(-1)?.name ? one.field : `${one.name} ${one.field}`;
+    const parts = all[0].name === all.at(-1)?.name ? [one.field] : [one.name, one.field];
+    const label = parts.map(spelled).join(" ");
     // The golden angle keeps the hues of any number of neighbours apart.
     const style = { "--hue": 260 + 137.5 * index };
     return { ...one, key, label, style, isOn: switched.get(key) ?? index < SERIES_SHOWN };

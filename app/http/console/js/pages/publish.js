@@ -168,7 +168,7 @@ function schemaFields(part, label, subjects) {
   const subject = draft[`${part}Subject`];
   const names = [...new Set(subject ? [...subjects, subject] : subjects)];
   if (names.length === 0) return null;
-  const options = [["", "None"], ...names.map((name) => [name, name])];
+  const options = [["", "None"], ...names.map((name) => [name, spelled(name)])];
   const message = { ...bind(draft, `${part}Message`), placeholder: "The first" };
   return h(
     "div.fields",
