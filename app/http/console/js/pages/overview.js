@@ -103,7 +103,7 @@ function health({ health: report, brokers, cluster_id, time_ms, last_backup_ms }
             h(
               "li",
               apiMessage(reason.message),
-              reason.cause && ` Cause: ${reason.cause}.`,
+              reason.cause && [" ", apiMessage(`Cause: ${reason.cause}.`)],
               affected(reason),
               h("code.muted", reason.code),
             ),
