@@ -58,12 +58,8 @@ pub(crate) fn check(
     });
     let why = "A link mirrors this topic from another cluster, in whose registry the id may mean another schema. \
                Mirror _schemas too, or import the schema under the subject of this topic.";
-    Some(if is_refused {
-        Err(Code::NoSuchSchema.because(why))
-    } else {
-        Ok(Reply {
-            is_lasting: true,
-            ..Reply::of(is_usable_everywhere)
-        })
-    })
+    if is_refused {
+        return Some(Err(Code::NoSuchSchema.because(why)));
+    }
+    Some(Ok(Reply::of(is_usable_everywhere).lasting()))
 }

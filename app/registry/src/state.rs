@@ -1,6 +1,7 @@
 //! What the records of the topic add up to.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
 use std::sync::Arc;
 
 use highwater_schema::{Definition, Fingerprint, LookupError, Reference, Schema};
@@ -14,6 +15,7 @@ pub(crate) const ENTRY_BYTES: usize = 512;
 /// One version of a subject.
 #[derive(Clone, Debug)]
 pub(crate) struct Version {
+    pub(crate) number: i32,
     pub(crate) id: u32,
     pub(crate) is_deleted: bool,
     /// See [`VersionValue::others`].
@@ -81,13 +83,14 @@ impl State {
                 let parsed: VersionValue = serde_json::from_slice(value).ok()?;
                 let others_len = Value::from(parsed.others.clone()).to_string().len();
                 let version = Version {
+                    number,
                     id: parsed.id,
                     is_deleted: parsed.deleted,
                     len: ENTRY_BYTES + 2 * subject.len() + 4 * others_len,
                     others: parsed.others,
                 };
                 self.remove_version(&subject, number);
-                self.add_version((subject, number), version, parsed.definition);
+                self.add_version(subject, version, parsed.definition);
             }
             Key::Setting(setting, subject) => {
                 self.set(setting, subject, json()?[setting.field()].as_str());
@@ -98,22 +101,17 @@ impl State {
                 versions.for_each(|(_, version)| version.is_deleted = true);
             }
             Key::ClearSubject(only) => {
-                let all = self.versions().filter(|(subject, _, version)| {
-                    version.is_deleted
-                        && only
-                            .as_deref()
-                            .is_none_or(|only| only.is_empty() || only == *subject)
-                });
-                for (subject, number) in
-                    Vec::from_iter(all.map(|(subject, number, _)| (subject.to_owned(), number)))
-                {
+                let only = only.filter(|only| !only.is_empty());
+                let deleted = self.versions(only.as_deref());
+                let deleted = deleted.filter(|(_, version)| version.is_deleted);
+                let keys = deleted.map(|(subject, version)| (subject.to_owned(), version.number));
+                for (subject, number) in Vec::from_iter(keys) {
                     self.remove_version(&subject, number);
                 }
             }
             Key::HighestId => {
-                self.highest_id = self
-                    .highest_id
-                    .max(json()?["id"].as_u64()?.try_into().ok()?);
+                let id = u32::try_from(json()?["id"].as_u64()?).ok()?;
+                self.highest_id = self.highest_id.max(id);
             }
         }
         Some(())
@@ -130,12 +128,7 @@ impl State {
         self.len -= old.as_deref().map_or(0, len);
     }
 
-    fn add_version(
-        &mut self,
-        (subject, number): (String, i32),
-        version: Version,
-        definition: Definition,
-    ) {
+    fn add_version(&mut self, subject: String, version: Version, definition: Definition) {
         self.highest_id = self.highest_id.max(version.id);
         self.len += version.len;
         let stored = self.schemas.entry(version.id).or_insert_with(|| {
@@ -147,69 +140,66 @@ impl State {
                 fingerprint: None,
             }
         });
-        stored.users.insert((subject.clone(), number));
-        self.subjects
-            .entry(subject)
-            .or_default()
-            .insert(number, version);
+        stored.users.insert((subject.clone(), version.number));
+        let versions = self.subjects.entry(subject).or_default();
+        versions.insert(version.number, version);
     }
 
     fn remove_version(&mut self, subject: &str, number: i32) {
-        let Some(version) = self
-            .subjects
-            .get_mut(subject)
-            .and_then(|versions| versions.remove(&number))
-        else {
+        let versions = self.subjects.get_mut(subject);
+        let Some(version) = versions.and_then(|versions| versions.remove(&number)) else {
             return;
         };
         if self.subjects[subject].is_empty() {
             self.subjects.remove(subject);
         }
         self.len -= version.len;
-        let stored = self
-            .schemas
-            .get_mut(&version.id)
-            .expect("each version has its schema");
-        assert!(
-            stored.users.remove(&(subject.to_owned(), number)),
-            "{subject} {number} uses its schema"
-        );
+        let stored = self.schemas.get_mut(&version.id);
+        let stored = stored.expect("each version has its schema");
+        let was_user = stored.users.remove(&(subject.to_owned(), number));
+        assert!(was_user, "{subject} {number} uses its schema");
         if stored.users.is_empty() {
             self.len -= len_of(&stored.definition);
             self.unindexed.remove(&version.id);
-            stored
-                .fingerprint
-                .map(|fingerprint| self.ids.remove(&(fingerprint, version.id)));
+            if let Some(fingerprint) = stored.fingerprint {
+                self.ids.remove(&(fingerprint, version.id));
+            }
             self.schemas.remove(&version.id);
         }
     }
 
-    /// All versions of all subjects, in order.
-    pub(crate) fn versions(&self) -> impl Iterator<Item = (&str, i32, &Version)> {
+    /// The versions of the subject `only`, or else of all subjects, in order.
+    pub(crate) fn versions(&self, only: Option<&str>) -> impl Iterator<Item = (&str, &Version)> {
         let subjects = self.subjects.iter();
-        subjects.flat_map(|(subject, versions)| {
-            versions
-                .iter()
-                .map(move |(number, version)| (&**subject, *number, version))
-        })
+        subjects
+            .filter(move |(subject, _)| only.is_none_or(|only| only == *subject))
+            .flat_map(|(subject, versions)| iter::repeat(&**subject).zip(versions.values()))
+    }
+
+    /// One version, which may be soft-deleted.
+    pub(crate) fn version(&self, subject: &str, number: i32) -> Option<&Version> {
+        self.subjects.get(subject)?.get(&number)
+    }
+
+    /// The schema of `version`.
+    pub(crate) fn definition(&self, version: &Version) -> &Arc<Definition> {
+        &self.schemas[&version.id].definition
     }
 
     /// The own value of `subject`, or of the registry.
     pub(crate) fn setting(&self, setting: Setting, subject: Option<&str>) -> Option<&str> {
-        self.settings
-            .get(&(setting, subject.map(str::to_owned)))
-            .map(String::as_str)
+        let key = (setting, subject.map(str::to_owned));
+        self.settings.get(&key).map(String::as_str)
     }
 
     /// The value that applies to `subject`, or to the registry.
     pub(crate) fn effective(&self, setting: Setting, subject: Option<&str>) -> &str {
-        let set = self
-            .setting(setting, subject)
-            .or(self.setting(setting, None));
-        set.unwrap_or(match setting {
-            Setting::Compatibility => "BACKWARD",
-            Setting::Mode => "READWRITE",
-        })
+        let own = self.setting(setting, subject);
+        own.or(self.setting(setting, None))
+            .unwrap_or(match setting {
+                Setting::Compatibility => "BACKWARD",
+                Setting::Mode => "READWRITE",
+            })
     }
 
     /// The records after which compaction leaves nothing of `key`.
@@ -225,26 +215,16 @@ impl State {
 
     /// Parses `definition`. Its references may be soft-deleted.
     pub(crate) fn parse(&self, definition: &Definition) -> Result<Schema, String> {
-        let parsed = Schema::parse(
-            definition,
-            &mut |Reference {
-                      subject, version, ..
-                  }| {
-                let found = self
-                    .subjects
-                    .get(subject)
-                    .and_then(|versions| versions.get(version));
-                let missing = || {
-                    LookupError::Unusable(format!(
-                        "it refers to version {version} of {subject}, which does not exist"
-                    ))
-                };
-                Ok(Arc::clone(
-                    &self.schemas[&found.ok_or_else(missing)?.id].definition,
-                ))
-            },
-        );
-        parsed.map_err(|error| error.to_string())
+        let mut resolve = |reference: &Reference| {
+            let (subject, number) = (&reference.subject, reference.version);
+            let Some(version) = self.version(subject, number) else {
+                let why =
+                    format!("it refers to version {number} of {subject}, which does not exist");
+                return Err(LookupError::Unusable(why));
+            };
+            Ok(Arc::clone(self.definition(version)))
+        };
+        Schema::parse(definition, &mut resolve).map_err(|error| error.to_string())
     }
 
     pub(crate) fn is_indexed(&self) -> bool {
@@ -264,16 +244,11 @@ impl State {
     }
 
     /// The ids of the schemas that equal `schema`. Another registry may have given it several.
-    pub(crate) fn ids_of(&self, schema: &Schema) -> impl Iterator<Item = u32> + Clone {
-        assert!(
-            self.is_indexed(),
-            "{} schemas are not indexed",
-            self.unindexed.len()
-        );
-        let fingerprint = schema.fingerprint();
-        self.ids
-            .range((fingerprint, 0)..=(fingerprint, u32::MAX))
-            .map(|(_, id)| *id)
+    pub(crate) fn ids_of(&self, schema: &Schema) -> impl Iterator<Item = u32> {
+        let count = self.unindexed.len();
+        assert!(count == 0, "{count} schemas are not indexed");
+        let equal = (schema.fingerprint(), 0)..=(schema.fingerprint(), u32::MAX);
+        self.ids.range(equal).map(|(_, id)| *id)
     }
 }
 

@@ -13,88 +13,68 @@ use crate::state::Version;
 impl Call<'_> {
     pub(super) fn delete_subject(&self, subject: &str) -> Result<Reply> {
         self.rights.require(Operation::Delete, Some(subject))?;
-        let (all, live) = (self.existing(subject, true)?, self.versions(subject, false));
+        let all = self.existing(subject, true)?;
+        let live = self.versions(subject, false);
+        let what = format!("Subject '{subject}'");
         let deleted = match (self.flag("permanent"), live.is_empty()) {
             (true, true) => &all,
             (false, false) => &live,
             (true, false) => {
-                let why = format!(
-                    "Subject '{subject}' must be soft-deleted before it is deleted permanently."
-                );
-                return Err(Code::SubjectNotSoftDeleted.because(why));
+                return Err(Code::SubjectNotSoftDeleted.because(not_soft_deleted(&what)));
             }
-            (false, true) => {
-                let why = format!(
-                    "Subject '{subject}' is soft-deleted. Set permanent=true to delete it permanently."
-                );
-                return Err(Code::SubjectSoftDeleted.because(why));
-            }
+            (false, true) => return Err(Code::SubjectSoftDeleted.because(soft_deleted(&what))),
         };
-        let (last, _) = all.last().expect("the subject exists");
-        let change = self.deletion(subject, deleted, || Record::delete_subject(subject, *last))?;
-        Ok(Reply::of(Vec::from_iter(deleted.iter().map(|(number, _)| number))).after(change))
+        let last = all.last().expect("the subject exists").number;
+        let change = self.deletion(subject, deleted, Record::delete_subject(subject, last))?;
+        Ok(Reply::of(numbers_of(deleted)).after(change))
     }
 
     pub(super) fn delete_version(&self, subject: &str, text: &str) -> Result<Reply> {
         self.rights.require(Operation::Delete, Some(subject))?;
         let is_permanent = self.flag("permanent");
         let has_deleted = is_permanent || super::parse_version(text)?.is_some();
-        let (number, version) = self.version(subject, text, has_deleted)?;
-        if is_permanent && !version.is_deleted {
-            let why = format!(
-                "Version {number} of subject '{subject}' must be soft-deleted before it is deleted permanently."
-            );
-            return Err(Code::VersionNotSoftDeleted.because(why));
-        } else if !is_permanent && version.is_deleted {
-            let why = format!(
-                "Version {number} of subject '{subject}' is soft-deleted. Set permanent=true to delete it permanently."
-            );
-            return Err(Code::VersionSoftDeleted.because(why));
+        let version = self.version(subject, text, has_deleted)?;
+        let what = format!("Version {} of subject '{subject}'", version.number);
+        match (is_permanent, version.is_deleted) {
+            (true, false) => {
+                return Err(Code::VersionNotSoftDeleted.because(not_soft_deleted(&what)));
+            }
+            (false, true) => return Err(Code::VersionSoftDeleted.because(soft_deleted(&what))),
+            _ => {}
         }
-        let soft = || {
-            Record::version(&VersionValue {
-                subject: subject.to_owned(),
-                version: number,
-                id: version.id,
-                definition: Definition::clone(&self.state.schemas[&version.id].definition),
-                deleted: true,
-                others: version.others.clone(),
-            })
-        };
-        Ok(Reply::of(number).after(self.deletion(subject, &[(number, version)], soft)?))
+        let soft = Record::version(&VersionValue {
+            subject: subject.to_owned(),
+            version: version.number,
+            id: version.id,
+            definition: Definition::clone(self.state.definition(version)),
+            deleted: true,
+            others: version.others.clone(),
+        });
+        Ok(Reply::of(version.number).after(self.deletion(subject, &[version], soft)?))
     }
 
     /// Deletes `versions`, which are ascending: permanently if the request says so, and else by `soft`.
-    fn deletion(
-        &self,
-        subject: &str,
-        versions: &[(i32, &Version)],
-        soft: impl FnOnce() -> Record,
-    ) -> Result<Change> {
+    fn deletion(&self, subject: &str, versions: &[&Version], soft: Record) -> Result<Change> {
         self.require_writable(Some(subject))?;
         let is_permanent = self.flag("permanent");
-        self.check_unreferenced(subject, versions, is_permanent)?;
-        let numbers = Vec::from_iter(versions.iter().map(|(number, _)| *number));
-        // Compaction removes the versions, and with them any other trace of their ids.
-        let mut records = vec![if is_permanent {
-            Record::highest_id(self.state.highest_id)
+        let numbers = numbers_of(versions);
+        self.check_unreferenced(subject, &numbers, is_permanent)?;
+        let mut records = Vec::new();
+        if is_permanent {
+            // Compaction removes the versions, and with them any other trace of their ids.
+            records.push(Record::highest_id(self.state.highest_id));
+            for number in &numbers {
+                let key = Key::Version(subject.to_owned(), *number);
+                records.extend(self.state.tombstones(&key));
+            }
         } else {
-            soft()
-        }];
-        for number in numbers.iter().filter(|_| is_permanent) {
-            records.extend(
-                self.state
-                    .tombstones(&Key::Version(subject.to_owned(), *number)),
-            );
-        }
-        // The settings of a subject end with its last version.
-        if !is_permanent && versions.len() == self.versions(subject, false).len() {
+            records.push(soft);
+            // The settings of a subject end with its last version.
+            let is_last = versions.len() == self.versions(subject, false).len();
             for setting in [Setting::Compatibility, Setting::Mode] {
-                if self.state.setting(setting, Some(subject)).is_some() {
-                    records.extend(
-                        self.state
-                            .tombstones(&Key::Setting(setting, Some(subject.to_owned()))),
-                    );
+                if is_last && self.state.setting(setting, Some(subject)).is_some() {
+                    let key = Key::Setting(setting, Some(subject.to_owned()));
+                    records.extend(self.state.tombstones(&key));
                 }
             }
         }
@@ -109,17 +89,8 @@ impl Call<'_> {
     }
 
     /// A soft-deleted schema still decodes records, so what it refers to must not go for good.
-    fn check_unreferenced(
-        &self,
-        subject: &str,
-        versions: &[(i32, &Version)],
-        is_permanent: bool,
-    ) -> Result<()> {
-        let is_deleted = |number: &i32| {
-            versions
-                .binary_search_by_key(number, |(number, _)| *number)
-                .is_ok()
-        };
+    fn check_unreferenced(&self, subject: &str, numbers: &[i32], is_permanent: bool) -> Result<()> {
+        let is_deleted = |number: &i32| numbers.binary_search(number).is_ok();
         let remains = |id: &u32| {
             let mut users = self.state.schemas[id].users.iter();
             users.any(|(user, number)| {
@@ -128,10 +99,8 @@ impl Call<'_> {
             })
         };
         for (number, ids) in self.referrers(subject, is_permanent) {
-            if let Some(id) = ids
-                .into_iter()
-                .find(remains)
-                .filter(|_| is_deleted(&number))
+            if is_deleted(&number)
+                && let Some(id) = ids.into_iter().find(remains)
             {
                 let why = format!(
                     "Schema {id} refers to version {number} of subject '{subject}'. Delete that schema first, in the same way."
@@ -141,4 +110,16 @@ impl Call<'_> {
         }
         Ok(())
     }
+}
+
+fn numbers_of(versions: &[&Version]) -> Vec<i32> {
+    versions.iter().map(|version| version.number).collect()
+}
+
+fn not_soft_deleted(what: &str) -> String {
+    format!("{what} must be soft-deleted before it is deleted permanently.")
+}
+
+fn soft_deleted(what: &str) -> String {
+    format!("{what} is soft-deleted. Set permanent=true to delete it permanently.")
 }

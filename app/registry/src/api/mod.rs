@@ -7,6 +7,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use highwater_metadata::acl::Operation;
@@ -56,11 +57,14 @@ impl Reply {
         }
     }
 
-    fn after(self, change: Change) -> Self {
-        Self {
-            change: Some(change),
-            ..self
-        }
+    fn after(mut self, change: Change) -> Self {
+        self.change = Some(change);
+        self
+    }
+
+    pub(crate) fn lasting(mut self) -> Self {
+        self.is_lasting = true;
+        self
     }
 }
 
@@ -68,7 +72,7 @@ impl Reply {
 struct Call<'a> {
     state: &'a State,
     rights: &'a dyn Rights,
-    query: BTreeMap<String, String>,
+    query: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
     body: &'a [u8],
 }
 
@@ -85,21 +89,16 @@ pub(crate) fn handle(
     let segments = segments.collect::<std::result::Result<Vec<_>, _>>();
     let segments = segments.map_err(|_| Code::BadRequest.because("The path is not UTF-8."))?;
     // `:.:` is the prefix of the default context.
-    let segments = Vec::from_iter(
-        segments
-            .iter()
-            .map(|segment| segment.strip_prefix(":.:").unwrap_or(segment)),
-    );
+    let segments = Vec::from_iter(segments.iter().map(|segment| segment.trim_prefix(":.:")));
     if segments.iter().any(|segment| segment.starts_with(":.")) {
         return Err(Code::InvalidSubject
             .because("Contexts are not supported, so a subject cannot begin with \":.\"."));
     }
+    let query = form_urlencoded::parse(query.as_bytes()).collect();
     let call = Call {
         state,
         rights,
-        query: form_urlencoded::parse(query.as_bytes())
-            .into_owned()
-            .collect(),
+        query,
         body,
     };
     call.route(if method == "HEAD" { "GET" } else { method }, &segments)
@@ -120,72 +119,72 @@ impl<'a> Call<'a> {
             }
             ("POST", ["subjects", subject]) => self.look_up(subject),
             ("POST", ["subjects", subject, "versions"]) => self.register(subject),
-            ("POST", ["compatibility", "subjects", subject, "versions"]) => {
-                self.test(subject, None)
-            }
-            ("POST", ["compatibility", "subjects", subject, "versions", version]) => {
-                self.test(subject, Some(version))
-            }
+            (
+                "POST",
+                [
+                    "compatibility",
+                    "subjects",
+                    subject,
+                    "versions",
+                    version @ ..,
+                ],
+            ) if version.len() <= 1 => self.test(subject, version.first().copied()),
             ("DELETE", ["subjects", subject]) => self.delete_subject(subject),
             ("DELETE", ["subjects", subject, "versions", version]) => {
                 self.delete_version(subject, version)
             }
-            (_, [name @ ("config" | "mode"), subject @ ..]) if subject.len() <= 1 => {
-                let setting = if *name == "mode" {
-                    Setting::Mode
-                } else {
-                    Setting::Compatibility
-                };
-                self.setting(method, setting, subject.first().copied())
-            }
+            (_, ["config"]) => self.setting(method, Setting::Compatibility, None),
+            (_, ["config", subject]) => self.setting(method, Setting::Compatibility, Some(subject)),
+            (_, ["mode"]) => self.setting(method, Setting::Mode, None),
+            (_, ["mode", subject]) => self.setting(method, Setting::Mode, Some(subject)),
             _ => Err(no_such_path()),
         }
     }
 
-    /// Python's client writes `True`.
-    fn flag(&self, name: &str) -> bool {
-        self.query
-            .get(name)
-            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    /// A parameter of the query string; empty if it is missing.
+    fn parameter(&self, name: &str) -> &str {
+        self.query.get(name).map_or("", |value| value)
     }
 
-    fn input<T: DeserializeOwned>(&self) -> Result<T> {
-        let invalid =
-            |error| Code::BadRequest.because(format!("The request body is invalid: {error}."));
+    /// Python's client writes `True`.
+    fn flag(&self, name: &str) -> bool {
+        self.parameter(name).eq_ignore_ascii_case("true")
+    }
+
+    /// The body. If it is invalid, the error has `code`.
+    fn input<T: DeserializeOwned>(&self, code: Code) -> Result<T> {
+        let invalid = |error| code.because(format!("The request body is invalid: {error}."));
         serde_json::from_slice(self.body).map_err(invalid)
     }
 
     /// Responds with the part of `items` that `offset` and `limit` select.
     fn page<T: Serialize>(&self, items: impl Iterator<Item = T>) -> Result<Reply> {
-        let number = |name| self.query.get(name).and_then(|value| value.parse().ok());
-        let items = items
-            .skip(number("offset").unwrap_or(0))
-            .take(number("limit").unwrap_or(usize::MAX));
-        Ok(Reply::of(Vec::from_iter(items)))
+        let offset = self.parameter("offset").parse().unwrap_or(0);
+        let limit = self.parameter("limit").parse().unwrap_or(usize::MAX);
+        Ok(Reply::of(Vec::from_iter(items.skip(offset).take(limit))))
     }
 
     /// The versions of `subject` in ascending order, with the soft-deleted ones if `has_deleted`.
-    fn versions(&self, subject: &str, has_deleted: bool) -> Vec<(i32, &'a Version)> {
-        let all = self.state.subjects.get(subject).into_iter().flatten();
-        let all = all.filter(|(_, version)| has_deleted || !version.is_deleted);
-        all.map(|(number, version)| (*number, version)).collect()
+    fn versions(&self, subject: &str, has_deleted: bool) -> Vec<&'a Version> {
+        let all = self.state.subjects.get(subject).into_iter();
+        let all = all.flat_map(BTreeMap::values);
+        Vec::from_iter(all.filter(|version| has_deleted || !version.is_deleted))
     }
 
     /// Like [`Call::versions`], for a subject that must have some.
-    fn existing(&self, subject: &str, has_deleted: bool) -> Result<Vec<(i32, &'a Version)>> {
-        let missing = || Code::NoSuchSubject.because(format!("Subject '{subject}' not found."));
-        Some(self.versions(subject, has_deleted))
-            .filter(|all| !all.is_empty())
-            .ok_or_else(missing)
+    fn existing(&self, subject: &str, has_deleted: bool) -> Result<Vec<&'a Version>> {
+        let versions = self.versions(subject, has_deleted);
+        if versions.is_empty() {
+            return Err(Code::NoSuchSubject.because(format!("Subject '{subject}' not found.")));
+        }
+        Ok(versions)
     }
 
     /// The version of `subject` that `text` names.
-    fn version(&self, subject: &str, text: &str, has_deleted: bool) -> Result<(i32, &'a Version)> {
+    fn version(&self, subject: &str, text: &str, has_deleted: bool) -> Result<&'a Version> {
         let wanted = parse_version(text)?;
-        let versions = self.existing(subject, has_deleted)?;
-        let found = versions
-            .into_iter()
-            .rfind(|(number, _)| wanted.is_none_or(|wanted| wanted == *number));
+        let mut versions = self.existing(subject, has_deleted)?.into_iter();
+        let found = versions.rfind(|version| wanted.is_none_or(|number| number == version.number));
         found.ok_or_else(|| {
             Code::NoSuchVersion.because(format!("Version {text} of subject '{subject}' not found."))
         })
@@ -197,11 +196,8 @@ impl<'a> Call<'a> {
 
     /// Rejects a change of a subject, or of the registry, that is read-only.
     fn require_writable(&self, subject: Option<&str>) -> Result<()> {
-        if !self
-            .state
-            .effective(Setting::Mode, subject)
-            .starts_with("READONLY")
-        {
+        let mode = self.state.effective(Setting::Mode, subject);
+        if !mode.starts_with("READONLY") {
             return Ok(());
         }
         let what = subject.map_or("The registry".to_owned(), |subject| {

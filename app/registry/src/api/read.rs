@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::{Call, Reply, no_such_path};
 use crate::error::{Code, Result};
+use crate::state::Version;
 
 /// A version of a subject in a response.
 #[derive(Serialize)]
@@ -36,22 +37,18 @@ impl<'a> Call<'a> {
 
     pub(super) fn list_schemas(&self) -> Result<Reply> {
         self.page(self.subjects().flat_map(|subject| {
-            let versions = self.versions(subject, self.flag("deleted"));
-            let skipped = if self.flag("latestOnly") {
-                versions.len().saturating_sub(1)
-            } else {
-                0
-            };
-            versions
-                .into_iter()
-                .skip(skipped)
-                .map(|(number, _)| self.view(subject, number))
+            let mut versions = self.versions(subject, self.flag("deleted"));
+            if self.flag("latestOnly") {
+                versions = Vec::from_iter(versions.pop());
+            }
+            let view = |version| self.view(subject, version);
+            versions.into_iter().map(view)
         }))
     }
 
     /// The subjects with `subjectPrefix` that the user may read.
     fn subjects(&self) -> impl Iterator<Item = &'a str> {
-        let prefix = self.query.get("subjectPrefix").map_or("", String::as_str);
+        let prefix = self.parameter("subjectPrefix");
         // The prefixes of all contexts and of the default context.
         let prefix = prefix.trim_start_matches(":*:").trim_start_matches(":.:");
         let all = self.state.subjects.keys().map(String::as_str);
@@ -61,34 +58,21 @@ impl<'a> Call<'a> {
     pub(super) fn list_versions(&self, subject: &str) -> Result<Reply> {
         self.require_read(subject)?;
         let is_deleted_only = self.flag("deletedOnly");
-        let versions = self
-            .existing(subject, is_deleted_only || self.flag("deleted"))?
-            .into_iter();
-        self.page(
-            versions
-                .filter(|(_, version)| version.is_deleted || !is_deleted_only)
-                .map(|(number, _)| number),
-        )
+        let mut versions = self.existing(subject, is_deleted_only || self.flag("deleted"))?;
+        versions.retain(|version| version.is_deleted || !is_deleted_only);
+        self.page(versions.iter().map(|version| version.number))
     }
 
     pub(super) fn get_version(&self, subject: &str, version: &str, rest: &[&str]) -> Result<Reply> {
         self.require_read(subject)?;
-        let (number, version) = self.version(subject, version, self.flag("deleted"))?;
+        let version = self.version(subject, version, self.flag("deleted"))?;
         match rest {
-            [] => Ok(Reply::of(self.view(subject, number))),
+            [] => Ok(Reply::of(self.view(subject, version))),
             ["schema"] => Ok(self.text(version.id)),
             ["referencedby"] => {
-                let referrers = self
-                    .referrers(subject, false)
-                    .remove(&number)
-                    .unwrap_or_default();
-                let sees = |id: &u32| {
-                    self.state.schemas[id]
-                        .users
-                        .iter()
-                        .any(|(user, _)| self.rights.sees(user))
-                };
-                self.page(referrers.into_iter().filter(sees))
+                let referrers = self.referrers(subject, false).remove(&version.number);
+                let sees = |id: &u32| self.visible_users(*id).next().is_some();
+                self.page(referrers.into_iter().flatten().filter(sees))
             }
             _ => Err(no_such_path()),
         }
@@ -96,39 +80,24 @@ impl<'a> Call<'a> {
 
     /// The user needs one of the subjects that have the schema.
     pub(super) fn get_by_id(&self, id: &str, rest: &[&str]) -> Result<Reply> {
-        let found = id
-            .parse()
-            .ok()
-            .and_then(|id| self.state.schemas.get_key_value(&id));
-        let (id, stored) =
-            found.ok_or_else(|| Code::NoSuchSchema.because(format!("Schema {id} not found.")))?;
-        let mut users = stored
-            .users
-            .iter()
-            .filter(|(subject, _)| self.rights.sees(subject))
-            .peekable();
-        if users.peek().is_none() {
-            let (subject, _) = stored.users.first().expect("a schema has a user");
+        let exists = |id: &u32| self.state.schemas.contains_key(id);
+        let Some(id) = id.parse().ok().filter(exists) else {
+            return Err(Code::NoSuchSchema.because(format!("Schema {id} not found.")));
+        };
+        if self.visible_users(id).next().is_none() {
+            let users = &self.state.schemas[&id].users;
+            let (subject, _) = users.first().expect("a schema has a user");
             // The denial is logged with the subject, whose name the user must not learn.
-            let denied = |_| {
-                Code::Denied.because(format!(
-                    "The ACLs allow this user no subject that has schema {id}."
-                ))
-            };
-            self.require_read(subject).map_err(denied)?;
+            let why = format!("The ACLs allow this user no subject that has schema {id}.");
+            self.require_read(subject)
+                .map_err(|_| Code::Denied.because(why))?;
         }
-        let users = users.filter(|(subject, number)| {
+        let users = self.visible_users(id).filter(|(subject, number)| {
             self.flag("deleted") || !self.state.subjects[subject][number].is_deleted
         });
-        let lasting = |reply| {
-            Ok(Reply {
-                is_lasting: true,
-                ..reply
-            })
-        };
         match rest {
-            [] => lasting(Reply::of(self.definition(*id))),
-            ["schema"] => lasting(self.text(*id)),
+            [] => Ok(Reply::of(self.definition(id)).lasting()),
+            ["schema"] => Ok(self.text(id).lasting()),
             ["subjects"] => {
                 self.page(BTreeSet::from_iter(users.map(|(subject, _)| subject)).into_iter())
             }
@@ -139,6 +108,12 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// The subjects and versions that have the schema `id`, and that the user may read.
+    fn visible_users(&self, id: u32) -> impl Iterator<Item = &(String, i32)> {
+        let users = self.state.schemas[&id].users.iter();
+        users.filter(|(subject, _)| self.rights.sees(subject))
+    }
+
     /// For the versions of `subject`, the ids of the schemas that refer to them from other versions, and
     /// from the soft-deleted ones too if `has_deleted`.
     pub(super) fn referrers(
@@ -147,27 +122,21 @@ impl<'a> Call<'a> {
         has_deleted: bool,
     ) -> BTreeMap<i32, BTreeSet<u32>> {
         let mut found = BTreeMap::<_, BTreeSet<_>>::new();
-        for (_, _, version) in self
-            .state
-            .versions()
-            .filter(|(.., version)| has_deleted || !version.is_deleted)
-        {
-            let references = self.state.schemas[&version.id].definition.references.iter();
+        let all = self.state.versions(None).map(|(_, version)| version);
+        for version in all.filter(|version| has_deleted || !version.is_deleted) {
+            let references = self.state.definition(version).references.iter();
             for reference in references.filter(|reference| reference.subject == subject) {
-                found
-                    .entry(reference.version)
-                    .or_default()
-                    .insert(version.id);
+                let ids = found.entry(reference.version).or_default();
+                ids.insert(version.id);
             }
         }
         found
     }
 
-    pub(super) fn view<'s>(&'s self, subject: &'s str, number: i32) -> VersionView<'s> {
-        let version = &self.state.subjects[subject][&number];
+    pub(super) fn view<'s>(&'s self, subject: &'s str, version: &Version) -> VersionView<'s> {
         VersionView {
             subject,
-            version: number,
+            version: version.number,
             id: version.id,
             definition: self.definition(version.id),
             deleted: version.is_deleted,
@@ -185,15 +154,9 @@ impl<'a> Call<'a> {
     fn definition(&self, id: u32) -> Cow<'a, Definition> {
         let mut definition = Cow::Borrowed(&*self.state.schemas[&id].definition);
         if definition.format == Format::Protobuf
-            && self
-                .query
-                .get("format")
-                .is_some_and(|format| format == "serialized")
-            && let Some(text) = self
-                .state
-                .parse(&definition)
-                .ok()
-                .and_then(|schema| schema.serialized("default"))
+            && self.parameter("format") == "serialized"
+            && let Ok(schema) = self.state.parse(&definition)
+            && let Some(text) = schema.serialized("default")
         {
             definition.to_mut().text = text;
         }

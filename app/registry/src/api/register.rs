@@ -1,7 +1,7 @@
 //! The requests with a schema in their body: to register it, to look it up, and to test it.
 
 use highwater_metadata::acl::Operation;
-use highwater_schema::{Definition, Schema};
+use highwater_schema::{Definition, Reference, Schema};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -35,56 +35,40 @@ impl Call<'_> {
     pub(super) fn look_up(&self, subject: &str) -> Result<Reply> {
         self.require_read(subject)?;
         let versions = self.existing(subject, self.flag("deleted"))?;
-        let input = self.schema_input()?;
+        let definition = self.schema_input()?.definition;
+        let found = match self.find_text(&versions, &definition) {
+            None => self.find_equal(&versions, &self.parse(&definition)?),
+            found => found,
+        };
         let missing =
             || Code::NoSuchSchema.because(format!("Schema not found in subject '{subject}'."));
-        let number = match self.find_text(&versions, &input.definition) {
-            Some((number, _)) => number,
-            None => {
-                self.find_equal(&versions, &self.parse(&input.definition)?)
-                    .ok_or_else(missing)?
-                    .0
-            }
-        };
-        Ok(Reply::of(self.view(subject, number)))
+        Ok(Reply::of(self.view(subject, found.ok_or_else(missing)?)))
     }
 
     pub(super) fn register(&self, subject: &str) -> Result<Reply> {
         self.rights.require(Operation::Write, Some(subject))?;
-        let Input {
-            mut definition,
-            id,
-            version,
-            ..
-        } = self.schema_input()?;
-        let (given_id, given_version) = (
-            id.filter(|id| *id > 0).map(i32::cast_unsigned),
-            version.filter(|number| *number > 0),
-        );
+        let input = self.schema_input()?;
+        let mut definition = input.definition;
+        let given_id = input.id.filter(|id| *id > 0).map(i32::cast_unsigned);
+        let given_version = input.version.filter(|number| *number > 0);
         let mut versions = self.versions(subject, false);
-        versions.retain(|(number, known)| {
-            given_id.is_none_or(|id| id == known.id)
-                && given_version.is_none_or(|given| given == *number)
-        });
+        versions.retain(|known| given_id.is_none_or(|id| id == known.id));
+        versions.retain(|known| given_version.is_none_or(|number| number == known.number));
         // Each producer registers its schema when it starts, so this needs no parsing.
-        if let Some((_, id)) = self.find_text(&versions, &definition) {
-            return Ok(Reply::of(json!({"id": id})));
+        if let Some(known) = self.find_text(&versions, &definition) {
+            return Ok(Reply::of(json!({"id": known.id})));
         }
         let schema = self.parse(&definition)?;
-        if let Some((_, id)) = self.find_equal(&versions, &schema) {
-            return Ok(Reply::of(json!({"id": id})));
+        if let Some(known) = self.find_equal(&versions, &schema) {
+            return Ok(Reply::of(json!({"id": known.id})));
         }
         check_new_subject(subject)?;
         self.require_writable(Some(subject))?;
         for reference in &definition.references {
-            self.version(&reference.subject, &reference.version.to_string(), false)
-                .map_err(invalid_reference)?;
+            self.referenced(reference)?;
         }
-        let next = self
-            .versions(subject, true)
-            .last()
-            .map_or(0, |(number, _)| *number)
-            .checked_add(1);
+        let last = self.versions(subject, true).pop();
+        let next = last.map_or(0, |last| last.number).checked_add(1);
         let number = given_version
             .or(next)
             .ok_or_else(|| Code::NotPermitted.because("The subject has no version left."))?;
@@ -94,13 +78,10 @@ impl Call<'_> {
             return Err(Code::NotPermitted.because(format!(
                 "To choose the id or the version, set the mode of subject '{subject}' to IMPORT."
             )));
-        } else if let Some(problem) = self
-            .problems(subject, &schema, &self.earlier(subject))?
-            .first()
+        } else if let [problem, ..] = &self.problems(subject, &schema, &self.earlier(subject))?[..]
         {
-            return Err(Code::Incompatible.because(format!(
-                "The schema is incompatible with subject '{subject}'. {problem}"
-            )));
+            let why = format!("The schema is incompatible with subject '{subject}'. {problem}");
+            return Err(Code::Incompatible.because(why));
         }
         let fresh = (self.state.highest_id < ID_MAX).then(|| self.state.highest_id + 1);
         let id = given_id.or(self.state.ids_of(&schema).next()).or(fresh);
@@ -140,11 +121,8 @@ impl Call<'_> {
             }
             Some(text) => vec![self.version(subject, text, false)?],
         };
-        let problems = self.problems(
-            subject,
-            &self.parse(&self.schema_input()?.definition)?,
-            &earlier,
-        )?;
+        let schema = self.parse(&self.schema_input()?.definition)?;
+        let problems = self.problems(subject, &schema, &earlier)?;
         let mut body = json!({"is_compatible": problems.is_empty()});
         if self.flag("verbose") {
             body["messages"] = problems.into();
@@ -154,22 +132,29 @@ impl Call<'_> {
 
     /// The body, with a number for the version of each reference, which the user must be allowed to read.
     fn schema_input(&self) -> Result<Input> {
-        let mut input: Input = self
-            .input()
-            .map_err(|error| Code::InvalidSchema.because(error.message))?;
+        let mut input: Input = self.input(Code::InvalidSchema)?;
         if !is_unset(&input.rule_set) || !is_unset(&input.metadata) {
             return Err(Code::InvalidSchema.because("Rule sets and metadata are not supported."));
         }
         for reference in &mut input.definition.references {
             self.require_read(&reference.subject)?;
             if reference.version == -1 {
-                reference.version = self
-                    .version(&reference.subject, "latest", false)
-                    .map_err(invalid_reference)?
-                    .0;
+                reference.version = self.referenced(reference)?.number;
             }
         }
         Ok(input)
+    }
+
+    /// The version that `reference` names, which must not be soft-deleted.
+    fn referenced(&self, reference: &Reference) -> Result<&Version> {
+        let text = match reference.version {
+            -1 => "latest".to_owned(),
+            number => number.to_string(),
+        };
+        let found = self.version(&reference.subject, &text, false);
+        found.map_err(|Error { message, .. }| {
+            Code::InvalidSchema.because(format!("The schema has an invalid reference. {message}"))
+        })
     }
 
     fn parse(&self, definition: &Definition) -> Result<Schema> {
@@ -179,26 +164,15 @@ impl Call<'_> {
         self.state.parse(definition).map_err(invalid)
     }
 
-    /// The number and the id of the last of `versions` with exactly this definition.
-    fn find_text(
-        &self,
-        versions: &[(i32, &Version)],
-        definition: &Definition,
-    ) -> Option<(i32, u32)> {
-        let mut all = versions
-            .iter()
-            .map(|(number, version)| (*number, version.id));
-        all.rfind(|(_, id)| *self.state.schemas[id].definition == *definition)
+    /// The last of `versions` with exactly this definition.
+    fn find_text<'v>(&self, versions: &[&'v Version], wanted: &Definition) -> Option<&'v Version> {
+        let mut versions = versions.iter().copied();
+        versions.rfind(|version| **self.state.definition(version) == *wanted)
     }
 
-    fn find_equal(&self, versions: &[(i32, &Version)], schema: &Schema) -> Option<(i32, u32)> {
-        let (mut all, ids) = (
-            versions
-                .iter()
-                .map(|(number, version)| (*number, version.id)),
-            self.state.ids_of(schema),
-        );
-        all.rfind(|(_, id)| ids.clone().any(|equal| equal == *id))
+    fn find_equal<'v>(&self, versions: &[&'v Version], schema: &Schema) -> Option<&'v Version> {
+        let mut versions = versions.iter().copied();
+        versions.rfind(|version| self.state.ids_of(schema).any(|id| id == version.id))
     }
 
     fn check_import(
@@ -209,11 +183,7 @@ impl Call<'_> {
         schema: &Schema,
     ) -> Result<()> {
         let is_equal = |id: u32| self.state.ids_of(schema).any(|equal| equal == id);
-        let occupant = self
-            .state
-            .subjects
-            .get(subject)
-            .and_then(|versions| versions.get(&number));
+        let occupant = self.state.version(subject, number);
         let why = match id {
             None => {
                 format!("Subject '{subject}' is in the mode IMPORT, in which a schema needs an id.")
@@ -230,13 +200,10 @@ impl Call<'_> {
     }
 
     /// The versions with which a new one is compared.
-    fn earlier(&self, subject: &str) -> Vec<(i32, &Version)> {
+    fn earlier(&self, subject: &str) -> Vec<&Version> {
         let mut versions = self.versions(subject, false);
-        if !self
-            .state
-            .effective(Setting::Compatibility, Some(subject))
-            .ends_with("_TRANSITIVE")
-        {
+        let level = self.state.effective(Setting::Compatibility, Some(subject));
+        if !level.ends_with("_TRANSITIVE") {
             versions.drain(..versions.len().saturating_sub(1));
         }
         versions
@@ -247,15 +214,13 @@ impl Call<'_> {
         &self,
         subject: &str,
         schema: &Schema,
-        earlier: &[(i32, &Version)],
+        earlier: &[&Version],
     ) -> Result<Vec<String>> {
         let level = self.state.effective(Setting::Compatibility, Some(subject));
         let (mut problems, mut compared_len) = (Vec::new(), 0);
-        for (number, version) in earlier.iter().rev().filter(|_| level != "NONE") {
-            let old = match self
-                .state
-                .parse(&self.state.schemas[&version.id].definition)
-            {
+        for version in earlier.iter().rev().filter(|_| level != "NONE") {
+            let number = version.number;
+            let old = match self.state.parse(self.state.definition(version)) {
                 Ok(old) => old,
                 Err(why) => {
                     return Ok(vec![format!(
@@ -286,11 +251,4 @@ impl Call<'_> {
         }
         Ok(problems)
     }
-}
-
-fn invalid_reference(error: Error) -> Error {
-    Code::InvalidSchema.because(format!(
-        "The schema has an invalid reference. {}",
-        error.message
-    ))
 }

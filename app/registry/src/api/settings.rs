@@ -39,29 +39,20 @@ impl Call<'_> {
             "PUT" => {
                 subject.map_or(Ok(()), check_new_subject)?;
                 let (field, value) = self.new_value(setting, subject)?;
-                (
-                    Reply::of(json!({field: value})),
-                    vec![Record::setting(setting, subject, value)],
-                    value,
-                )
+                let record = Record::setting(setting, subject, value);
+                (Reply::of(json!({field: value})), vec![record], value)
             }
             "DELETE" => {
                 let key = Key::Setting(setting, subject.map(str::to_owned));
-                (
-                    self.current(setting, subject, false)?,
-                    self.state.tombstones(&key).collect(),
-                    "unset",
-                )
+                let records = self.state.tombstones(&key).collect();
+                (self.current(setting, subject, false)?, records, "unset")
             }
             _ => return Err(no_such_path()),
         };
+        let is_new = subject.is_some() && self.state.setting(setting, subject).is_none();
         Ok(reply.after(Change {
             records,
-            added_len: if self.state.setting(setting, subject).is_none() && subject.is_some() {
-                ENTRY_BYTES
-            } else {
-                0
-            },
+            added_len: if is_new { ENTRY_BYTES } else { 0 },
             needs: Changes::All,
             action: "AlterSchemaConfig",
             subject: subject.map(str::to_owned),
@@ -70,53 +61,37 @@ impl Call<'_> {
     }
 
     fn current(&self, setting: Setting, subject: Option<&str>, may_inherit: bool) -> Result<Reply> {
-        match subject {
-            Some(subject)
-                if !may_inherit && self.state.setting(setting, Some(subject)).is_none() =>
-            {
-                Err(unset(setting, subject))
-            }
-            _ => Ok(Reply::of(
-                json!({setting.field(): self.state.effective(setting, subject)}),
-            )),
+        let is_set = may_inherit || self.state.setting(setting, subject).is_some();
+        if !is_set && let Some(subject) = subject {
+            return Err(unset(setting, subject));
         }
+        let value = self.state.effective(setting, subject);
+        Ok(Reply::of(json!({setting.field(): value})))
     }
 
     /// The field of the body, and its value.
-    fn new_value(
-        &self,
-        setting: Setting,
-        subject: Option<&str>,
-    ) -> Result<(&'static str, &'static str)> {
+    fn new_value(&self, setting: Setting, subject: Option<&str>) -> Result<(&str, &str)> {
         let (field, values, code) = match setting {
             Setting::Compatibility => ("compatibility", LEVELS, Code::InvalidCompatibility),
             Setting::Mode => ("mode", MODES, Code::InvalidMode),
         };
-        let mut input: Map<String, Value> = self.input()?;
+        let mut input: Map<String, Value> = self.input(Code::BadRequest)?;
         let given = input.remove(field).unwrap_or_default();
         // Schemas are always compared without their layout.
         input.remove("normalize");
         if let Some((other, _)) = input.iter().find(|(_, value)| !is_unset(value)) {
-            return Err(code.because(format!(
-                "The field \"{other}\" is not supported. Send only \"{field}\"."
-            )));
+            let why = format!("The field \"{other}\" is not supported. Send only \"{field}\".");
+            return Err(code.because(why));
         }
-        let value = values.iter().find(|value| {
-            given
-                .as_str()
-                .is_some_and(|given| given.eq_ignore_ascii_case(value))
-        });
-        let value = *value.ok_or_else(|| {
-            code.because(format!("\"{field}\" must be one of {}.", values.join(", ")))
-        })?;
-        let mut affected = self
-            .state
-            .versions()
-            .filter(|(name, ..)| subject.is_none_or(|subject| subject == *name));
+        let given = given.as_str().unwrap_or_default().to_ascii_uppercase();
+        let Some(&value) = values.iter().find(|value| **value == given) else {
+            return Err(code.because(format!("\"{field}\" must be one of {}.", values.join(", "))));
+        };
+        let mut affected = self.state.versions(subject);
         if value == "IMPORT"
             && self.state.effective(setting, subject) != value
             && !self.flag("force")
-            && affected.any(|(.., version)| !version.is_deleted)
+            && affected.any(|(_, version)| !version.is_deleted)
         {
             return Err(Code::NotPermitted.because("The mode IMPORT is for subjects that have no schemas. Set force=true to import beside them."));
         }
