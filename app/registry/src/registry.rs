@@ -15,11 +15,12 @@ use highwater_runtime::task::LocalBoxFuture;
 use highwater_schema::{Lookup, LookupError};
 use highwater_server::Server;
 
+use crate::api::{self, Reply};
 use crate::error::Error;
 use crate::rights::AclRights;
 use crate::service::Service;
 use crate::state::State;
-use crate::{api, error_body, mirrors};
+use crate::{error_body, mirrors};
 
 /// The changes that a listener allows a client, whatever the ACLs say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,21 +76,15 @@ impl Registry {
     #[must_use]
     pub fn start(server: &Server) -> Self {
         let (sender, mut jobs) = mpsc::unbounded();
-        let (service, runtime) = (
-            Rc::new(Service::new(server)),
-            server.broker().runtime().clone(),
-        );
+        let service = Rc::new(Service::new(server));
+        let runtime = server.broker().runtime().clone();
         server.broker().runtime().spawn("registry", async move {
             while let Some(job) = jobs.next().await {
                 let service = Rc::clone(&service);
                 runtime.spawn("registry-request", async move {
                     match job {
-                        Job::Call(request, sender) => {
-                            drop(sender.send(service.call(&request).await))
-                        }
-                        Job::Snapshot(who, sender) => {
-                            drop(sender.send(service.snapshot(who).await))
-                        }
+                        Job::Call(request, to) => drop(to.send(service.call(&request).await)),
+                        Job::Snapshot(who, to) => drop(to.send(service.snapshot(who, false).await)),
                     }
                 });
             }
@@ -102,10 +97,9 @@ impl Registry {
                 allows: Changes::All,
                 call,
             });
+            let stopping = || PeerRejection::unavailable("the broker is stopping");
             Box::pin(async move {
-                let response = response
-                    .await
-                    .ok_or_else(|| PeerRejection::unavailable("the broker is stopping"))?;
+                let response = response.await.ok_or_else(stopping)?;
                 Ok((response.status, response.body))
             })
         }));
@@ -137,12 +131,18 @@ pub struct Snapshot {
     pub(crate) who: Identity,
 }
 
+impl Snapshot {
+    /// Decides a request of the REST API, or of a decoder.
+    pub(crate) fn handle(&self, method: &str, target: &str, body: &[u8]) -> Result<Reply, Error> {
+        let rights = AclRights::new(&self.security, &self.who);
+        mirrors::check(&self.metadata, &self.state, target)
+            .unwrap_or_else(|| api::handle(&self.state, &rights, (method, target), body))
+    }
+}
+
 impl Lookup for Snapshot {
     fn get(&mut self, path: &str) -> Result<Vec<u8>, LookupError> {
-        let rights = AclRights::new(&self.security, &self.who);
-        let reply = mirrors::check(&self.metadata, &self.state, path)
-            .unwrap_or_else(|| api::handle(&self.state, &rights, ("GET", path), &[]));
-        match (reply, &self.failure) {
+        match (self.handle("GET", path, &[]), &self.failure) {
             (Ok(reply), _) => Ok(reply.body),
             (Err(_), Some(failure)) => Err(LookupError::Unavailable(failure.message.clone())),
             (Err(error), None) => Err(LookupError::Unusable(error.message)),

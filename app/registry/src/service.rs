@@ -13,11 +13,10 @@ use highwater_server::admin::AdminRequests;
 use highwater_server::cluster_view::ClusterView;
 use highwater_types::{BrokerId, SCHEMAS_TOPIC};
 
-use crate::api::{self, Change, Reply};
+use crate::api::{Change, Reply};
 use crate::error::{Code, Result};
-use crate::rights::AclRights;
 use crate::topic::{Topic, outcome_unknown, unavailable};
-use crate::{Request, Response, Snapshot, mirrors};
+use crate::{Request, Response, Snapshot};
 
 /// How long a request is retried, as during a failover. Clients give up after 30 seconds or more.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -68,8 +67,8 @@ impl Service {
     }
 
     /// A snapshot that has all schemas of the records that were committed before this call, if possible.
-    pub(crate) async fn snapshot(&self, who: Identity) -> Snapshot {
-        let failure = self.topic.catch_up(false).await.err();
+    pub(crate) async fn snapshot(&self, who: Identity, needs_index: bool) -> Snapshot {
+        let failure = self.topic.catch_up(needs_index).await.err();
         Snapshot {
             state: self.topic.state(),
             failure,
@@ -85,10 +84,8 @@ impl Service {
             change.needs.require(request.allows)?;
             self.topic.check_writable(change.added_len)?;
             // One queue for the whole cluster keeps a busy broker from overtaking the others for ever.
-            if let Some(leader) = self
-                .topic
-                .remote_leader()
-                .filter(|_| !request.call.is_forwarded)
+            if !request.call.is_forwarded
+                && let Some(leader) = self.topic.remote_leader()
             {
                 turn.take();
                 return self.forward(leader, request).await;
@@ -102,20 +99,15 @@ impl Service {
                 self.topic.create().await;
             }
             self.topic.catch_up(false).await?;
-            let mut at = position;
             if self.topic.position() != position {
                 reply = self.decide(request).await?;
-                at = self.topic.position();
             }
             if let Some(change) = &reply.change {
                 self.topic.check_writable(change.added_len)?;
-                let appended = self
-                    .topic
-                    .append(
-                        at.ok_or_else(|| self.topic.creation_error())?,
-                        &change.records,
-                    )
-                    .await;
+                // Nothing was awaited since the state was found to be that of the decision.
+                let at = self.topic.position();
+                let at = at.ok_or_else(|| self.topic.creation_error())?;
+                let appended = self.topic.append(at, &change.records).await;
                 self.audit(&request.who, change, &appended);
                 appended?;
             }
@@ -128,25 +120,15 @@ impl Service {
 
     /// The reply is by the state at [`Topic::position`], until the next await.
     async fn decide(&self, request: &Request) -> Result<Reply> {
-        let CallRegistry {
-            method,
-            target,
-            body,
-            ..
-        } = &request.call;
-        let caught_up = self.topic.catch_up(method == "POST").await;
-        let rights = AclRights::new(self.server.security(), &request.who);
-        let (metadata, state) = (self.server.broker().metadata().state(), self.topic.state());
-        let handle = || {
-            mirrors::check(&metadata, &state, target)
-                .unwrap_or_else(|| api::handle(&state, &rights, (method, target), body))
-        };
-        match caught_up {
-            Ok(()) => handle(),
-            Err(error) if method == "GET" => {
+        let (call, who) = (&request.call, request.who.clone());
+        let snapshot = self.snapshot(who, call.method == "POST").await;
+        let handle = || snapshot.handle(&call.method, &call.target, &call.body);
+        match snapshot.failure.clone() {
+            None => handle(),
+            Some(error) if call.method == "GET" => {
                 handle().ok().filter(|reply| reply.is_lasting).ok_or(error)
             }
-            Err(error) => Err(error),
+            Some(error) => Err(error),
         }
     }
 
@@ -185,12 +167,13 @@ impl Service {
             }
             Err(error) => Outcome::Failed(error.message.clone()),
         };
+        let resource = match &change.subject {
+            Some(subject) => ("subject", &**subject),
+            None => ("cluster", CLUSTER_NAME),
+        };
         let change = audit::Change {
             action: change.action,
-            resource: change
-                .subject
-                .as_deref()
-                .map_or(("cluster", CLUSTER_NAME), |subject| ("subject", subject)),
+            resource,
             details: &change.details,
             outcome,
         };

@@ -38,6 +38,13 @@ pub(crate) struct Position {
     end: Offset,
 }
 
+impl Position {
+    /// The same log, read up to `end`.
+    fn at(self, end: Offset) -> Self {
+        Self { end, ..self }
+    }
+}
+
 /// One broker's view of the topic.
 pub(crate) struct Topic {
     broker: Arc<Broker>,
@@ -98,33 +105,22 @@ impl Topic {
     /// # Errors
     /// [`Code::Unavailable`]. The state is then whole, but may be old.
     pub(crate) async fn catch_up(&self, needs_index: bool) -> Result<()> {
-        let end = match self.start() {
+        let start = self.start();
+        let end = match start {
             // Another broker may have created the topic.
             None if self.broker.lease_expired() => {
-                return Err(unavailable(
-                    "this broker has no contact with the controller",
-                ));
+                let why = "this broker has no contact with the controller";
+                return Err(unavailable(why));
             }
             None => None,
             Some(start) => {
-                let end = timeout(
-                    self.broker.runtime(),
-                    LEADER_TIMEOUT,
-                    self.router.committed_end(start.partition),
-                )
-                .await;
-                Some(Position {
-                    end: end.flatten().ok_or_else(no_leader)?,
-                    ..start
-                })
+                let end = self.router.committed_end(start.partition);
+                let end = timeout(self.broker.runtime(), LEADER_TIMEOUT, end).await;
+                Some(start.at(end.flatten().ok_or_else(no_leader)?))
             }
         };
         let _turn = self.reading.acquire().await;
-        if end.map(|end| Position {
-            end: Offset::ZERO,
-            ..end
-        }) != self.start()
-        {
+        if self.start() != start {
             return Err(no_leader());
         }
         match end {
@@ -142,9 +138,7 @@ impl Topic {
     /// Applies the records up to `target`. Returns false if the state cannot be continued: it is of another
     /// log, or an offset is missing, where compaction may have removed a tombstone.
     async fn read_on(&self, target: Position) -> Result<bool> {
-        let is_same_log = |position: &Position| {
-            (position.partition, position.epoch) == (target.partition, target.epoch)
-        };
+        let is_same_log = |position: &Position| position.at(target.end) == target;
         let Some(mut position) = self.position.get().filter(is_same_log) else {
             return Ok(false);
         };
@@ -165,13 +159,8 @@ impl Topic {
 
     /// Builds a new state from the whole log.
     async fn read_again(&self, target: Position) -> Result<()> {
-        let (mut state, mut position) = (
-            State::default(),
-            Position {
-                end: Offset::ZERO,
-                ..target
-            },
-        );
+        let mut state = State::default();
+        let mut position = target.at(Offset::ZERO);
         while position.end < target.end {
             let records = self.read(position).await?;
             apply(&mut state, &records);
@@ -184,15 +173,13 @@ impl Topic {
 
     /// The result ends after `position`.
     async fn read(&self, position: Position) -> Result<Records> {
-        let read = self.router.read_from_leader(
-            position.partition,
-            position.end,
-            READ_BYTES,
-            Duration::ZERO,
-        );
+        let Position { partition, end, .. } = position;
+        let read = self
+            .router
+            .read_from_leader(partition, end, READ_BYTES, Duration::ZERO);
         match timeout(self.broker.runtime(), LEADER_TIMEOUT, read).await {
-            Some(Ok(records)) if records.end() > position.end => Ok(records),
-            Some(Err(ReadFailure::OutOfRange { start, .. })) if start > position.end => {
+            Some(Ok(records)) if records.end() > end => Ok(records),
+            Some(Err(ReadFailure::OutOfRange { start, .. })) if start > end => {
                 Ok(Records::none_before(start))
             }
             _ => Err(no_leader()),
@@ -230,10 +217,8 @@ impl Topic {
                 ));
             }
         }
-        let admitted = self
-            .table
-            .admit(&Principal::cluster(), added_len, Growth::New);
-        if let Err(exceeded) = admitted {
+        let owner = Principal::cluster();
+        if let Err(exceeded) = self.table.admit(&owner, added_len, Growth::New) {
             self.broker.limit_monitor().report(&exceeded);
             return refuse(format!(
                 "The registry is full: {exceeded}. Delete schemas permanently, or raise that limit."
@@ -262,14 +247,12 @@ impl Topic {
 
     /// Why there is no topic after [`Topic::create`].
     pub(crate) fn creation_error(&self) -> Error {
-        let mut rejected = access::rejected_topics(&self.broker).into_iter();
-        let why = rejected
-            .find(|(name, _)| name == SCHEMAS_TOPIC)
-            .map(|(_, why)| format!(": {why}"));
-        unavailable(&format!(
-            "the topic {SCHEMAS_TOPIC} could not be created{}",
-            why.unwrap_or_default()
-        ))
+        let mut why = format!("the topic {SCHEMAS_TOPIC} could not be created");
+        let rejected = access::rejected_topics(&self.broker);
+        if let Some((_, reason)) = rejected.iter().find(|(name, _)| name == SCHEMAS_TOPIC) {
+            why = format!("{why}: {reason}");
+        }
+        unavailable(&why)
     }
 
     /// Appends `records` as one batch at `position`, and waits until they are committed.
@@ -277,10 +260,8 @@ impl Topic {
     /// # Errors
     /// [`Code::Unavailable`] if nothing was appended, also because the log ends elsewhere.
     pub(crate) async fn append(&self, position: Position, records: &[Record]) -> Result<()> {
-        let (mut batch, timestamp) = (
-            BatchBuilder::new(Flags(0), 0, None, 0),
-            self.broker.runtime().wall_ms(),
-        );
+        let mut batch = BatchBuilder::new(Flags(0), 0, None, 0);
+        let timestamp = self.broker.runtime().wall_ms();
         for record in records {
             batch.push(&NewRecord {
                 timestamp,
@@ -322,13 +303,11 @@ pub(crate) fn unavailable(why: &str) -> Error {
 }
 
 pub(crate) fn outcome_unknown(why: &str) -> Error {
-    Code::OutcomeUnknown.because(format!(
-        "The change may or may not be stored: {why}. Repeat the request."
-    ))
+    let message = format!("The change may or may not be stored: {why}. Repeat the request.");
+    Code::OutcomeUnknown.because(message)
 }
 
 fn no_leader() -> Error {
-    unavailable(&format!(
-        "the leader of the topic {SCHEMAS_TOPIC} does not respond"
-    ))
+    let why = format!("the leader of the topic {SCHEMAS_TOPIC} does not respond");
+    unavailable(&why)
 }
