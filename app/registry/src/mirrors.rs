@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use highwater_metadata::MetadataState;
-use highwater_types::{SCHEMAS_TOPIC, TopicId};
+use highwater_types::SCHEMAS_TOPIC;
 
 use crate::api::Reply;
 use crate::error::{Code, Result};
@@ -23,26 +23,20 @@ pub(crate) fn check(
     let query = BTreeMap::from_iter(query);
     let id: u32 = query.get("id")?.parse().ok()?;
     let links = metadata.links();
-    let source_of = |topic: TopicId| {
-        links
-            .get(links.mirror(topic)?.link)?
-            .remote_cluster_id
-            .as_ref()
-    };
-    let own = metadata
-        .topic(SCHEMAS_TOPIC)
-        .and_then(|topic| source_of(topic.id));
-    let others = links
+    let own_source = metadata.topic(SCHEMAS_TOPIC).and_then(|topic| {
+        let link = links.get(links.mirror(topic.id)?.link)?;
+        link.remote_cluster_id.as_ref()
+    });
+    let mut foreign = links
         .iter()
-        .filter(|link| link.remote_cluster_id.as_ref() != own);
-    let mut foreign = others
+        .filter(|link| link.remote_cluster_id.as_ref() != own_source)
         .flat_map(|link| links.mirrors_of(link.id))
         .filter_map(|(topic, _)| metadata.topic_by_id(topic))
         .peekable();
     let is_usable_everywhere = foreign.peek().is_none();
-    let has_id = |subject: String| {
-        let mut versions = state.subjects.get(&*subject).into_iter().flatten();
-        versions.any(|(_, version)| version.id == id)
+    let has_id = |topic: &str, part: &str| {
+        let versions = state.subjects.get(&format!("{topic}-{part}"));
+        versions.is_some_and(|versions| versions.values().any(|version| version.id == id))
     };
     let is_refused = foreign.any(|topic| {
         let has_record = match query.get("name") {
@@ -51,10 +45,7 @@ pub(crate) fn check(
             }
             None => query.get("topic").is_some_and(|name| **name == *topic.name),
         };
-        has_record
-            && !["key", "value"]
-                .iter()
-                .any(|part| has_id(format!("{}-{part}", topic.name)))
+        has_record && !has_id(&topic.name, "key") && !has_id(&topic.name, "value")
     });
     let why = "A link mirrors this topic from another cluster, in whose registry the id may mean another schema. \
                Mirror _schemas too, or import the schema under the subject of this topic.";

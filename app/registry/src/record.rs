@@ -55,15 +55,10 @@ struct KeyFields {
 impl Key {
     /// Returns the key and the offset at which alone its value counts; `None` for an unknown kind.
     pub(crate) fn parse(bytes: &[u8]) -> Option<(Self, Option<u64>)> {
-        let KeyFields {
-            keytype,
-            subject,
-            version,
-            seq,
-            ..
-        } = serde_json::from_slice(bytes).ok()?;
-        let key = match &*keytype {
-            "SCHEMA" => Self::Version(subject?, version?),
+        let fields: KeyFields = serde_json::from_slice(bytes).ok()?;
+        let subject = fields.subject;
+        let key = match &*fields.keytype {
+            "SCHEMA" => Self::Version(subject?, fields.version?),
             "CONFIG" => Self::Setting(Setting::Compatibility, subject),
             "MODE" => Self::Setting(Setting::Mode, subject),
             "DELETE_SUBJECT" => Self::DeleteSubject(subject?),
@@ -71,7 +66,7 @@ impl Key {
             "NOOP" if subject? == HIGHEST_ID_SUBJECT => Self::HighestId,
             _ => return None,
         };
-        Some((key, seq))
+        Some((key, fields.seq))
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

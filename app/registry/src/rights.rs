@@ -34,14 +34,16 @@ impl<'a> AclRights<'a> {
         }
     }
 
+    fn decide(&self, operation: Operation, subject: &str) -> Decision<'_> {
+        let kind = ResourceType::Subject;
+        self.authorizer
+            .authorize(self.who, operation, kind, subject)
+    }
+
     /// The operation that decides whether the user reads `subject`. Every allowed operation implies DESCRIBE,
     /// but a deny of READ does not deny it.
     fn reading(&self, subject: &str) -> Operation {
-        let (who, kind) = (self.who, ResourceType::Subject);
-        match self
-            .authorizer
-            .authorize(who, Operation::Read, kind, subject)
-        {
+        match self.decide(Operation::Read, subject) {
             decision @ Decision::By(_) if !decision.is_allowed() => Operation::Read,
             _ => Operation::Describe,
         }
@@ -50,10 +52,7 @@ impl<'a> AclRights<'a> {
 
 impl Rights for AclRights<'_> {
     fn sees(&self, subject: &str) -> bool {
-        let (who, kind) = (self.who, ResourceType::Subject);
-        self.authorizer
-            .authorize(who, self.reading(subject), kind, subject)
-            .is_allowed()
+        self.decide(self.reading(subject), subject).is_allowed()
     }
 
     fn require(&self, operation: Operation, subject: Option<&str>) -> Result<()> {

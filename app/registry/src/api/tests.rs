@@ -18,10 +18,8 @@ impl Rights for User {
     }
 
     fn require(&self, _: Operation, subject: Option<&str>) -> Result<()> {
-        subject
-            .is_none_or(|subject| self.sees(subject))
-            .then_some(())
-            .ok_or(Code::Denied.because(""))
+        let is_allowed = subject.is_none_or(|subject| self.sees(subject));
+        is_allowed.ok_or(Code::Denied.because(""))
     }
 }
 
@@ -65,13 +63,12 @@ fn body_of(text: &str) -> String {
         return text.to_owned();
     }
     let (fields, subject) = text.split_once('+').unwrap_or((text, ""));
-    let fields = fields
-        .split(',')
-        .map(|field| match field.strip_suffix('=') {
-            Some(name) => json!({"name": name, "type": "int", "default": 0}),
-            None => json!({"name": field, "type": "int"}),
-        });
-    let schema = json!({"type": "record", "name": "R", "fields": Vec::from_iter(fields)});
+    let field = |name: &str| match name.strip_suffix('=') {
+        Some(name) => json!({"name": name, "type": "int", "default": 0}),
+        None => json!({"name": name, "type": "int"}),
+    };
+    let fields = Vec::from_iter(fields.split(',').map(field));
+    let schema = json!({"type": "record", "name": "R", "fields": fields});
     let references =
         (!subject.is_empty()).then(|| json!([{"name": "R", "subject": subject, "version": 1}]));
     json!({"schema": schema.to_string(), "references": references}).to_string()
@@ -144,10 +141,8 @@ fn the_records_of_other_registries_are_read_and_deleted_for_good() {
     let version = |subject, id, seq: Option<u32>| {
         let key =
             json!({"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1, "seq": seq});
-        (
-            key,
-            json!({"subject": subject, "version": 1, "id": id, "schema": "\"int\"", "deleted": false}),
-        )
+        let value = json!({"subject": subject, "version": 1, "id": id, "schema": "\"int\"", "deleted": false});
+        (key, value)
     };
     let unknown = (json!({"keytype": "CONTEXT"}), json!(1));
     run(
