@@ -68,10 +68,8 @@ pub fn chart(mut reader: Reader<'_>, wanted: &[String]) -> Result<Chart, History
     };
     // A record without a timestamp has no place.
     reader.query.since_ms = reader.query.since_ms.max(0);
-    let (mut all, mut path) = (
-        BTreeMap::<(String, String), Vec<Point>>::new(),
-        String::new(),
-    );
+    let mut all = BTreeMap::<(String, String), Vec<Point>>::new();
+    let mut path = String::new();
     let mut label = (String::new(), String::new());
     reader.read(&mut |found| {
         let time_ms = found.entry.timestamp;
@@ -80,13 +78,8 @@ pub fn chart(mut reader: Reader<'_>, wanted: &[String]) -> Result<Chart, History
         let json = found.json().filter(|json| json.len() <= JSON_BYTES_MAX);
         let json = json.and_then(|json| json.parse().ok()).unwrap_or_default();
         // Apart from its values, a Sparkplug payload has only aliases and counters.
-        let is_sparkplug = matches!(
-            found.value,
-            Decoded::Json {
-                schema_id: None,
-                ..
-            }
-        );
+        let is_sparkplug =
+            matches!(found.value, Decoded::Json { schema_id, .. } if schema_id.is_none());
         match &found.key {
             Decoded::Json { text, .. } => text.clone_into(&mut label.0),
             _ => (*String::from_utf8_lossy(found.entry.name.unwrap_or_default()))
@@ -98,23 +91,20 @@ pub fn chart(mut reader: Reader<'_>, wanted: &[String]) -> Result<Chart, History
             if !is_default && !wanted.iter().any(|path| path == field) {
                 return;
             }
-            let is_short = label.0.len().max(field.len()) <= LABEL_BYTES_MAX;
-            if is_short {
-                field.clone_into(&mut label.1);
+            if label.0.len().max(field.len()) > LABEL_BYTES_MAX {
+                return chart.is_partial = true;
             }
-            if is_short && all.len() < SERIES_MAX && !all.contains_key(&label) {
+            field.clone_into(&mut label.1);
+            if all.len() < SERIES_MAX && !all.contains_key(&label) {
                 all.insert(label.clone(), Vec::new());
             }
-            let Some(points) = is_short.then(|| all.get_mut(&label)).flatten() else {
+            let Some(points) = all.get_mut(&label) else {
                 return chart.is_partial = true;
             };
             has_number = true;
-            match points
-                .last_mut()
-                .filter(|last| step_of(last.time_ms) == step_of(time_ms))
-            {
-                Some(point) => point.add(number),
-                None => points.push(Point {
+            match points.last_mut() {
+                Some(last) if step_of(last.time_ms) == step_of(time_ms) => last.add(number),
+                _ => points.push(Point {
                     time_ms,
                     count: 1,
                     min: number,

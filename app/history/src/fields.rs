@@ -16,14 +16,13 @@ pub(crate) const WHOLE: &str = "value";
 pub(crate) fn as_json(bytes: &[u8]) -> Option<&str> {
     // An error takes an allocation, and most text fails at its first byte.
     let first = bytes.trim_ascii_start().first()?;
-    matches!(
+    if !matches!(
         first,
         b'{' | b'[' | b'"' | b'-' | b'0'..=b'9' | b't' | b'f' | b'n'
-    )
-    .then_some(())?;
-    serde_json::from_slice::<&RawValue>(bytes)
-        .ok()
-        .map(RawValue::get)
+    ) {
+        return None;
+    }
+    Some(serde_json::from_slice::<&RawValue>(bytes).ok()?.get())
 }
 
 #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,10 +47,11 @@ impl<'a> Members<'a> {
         } else if json.starts_with('[') {
             let items: Vec<&RawValue> = serde_json::from_str(json).unwrap_or_default();
             for (index, item) in items.into_iter().map(RawValue::get).enumerate() {
-                let named = item
-                    .starts_with('{')
-                    .then(|| serde_json::from_str::<Named<'a>>(item).ok());
-                members.extend(named.flatten().map(|named| (named.name, item)));
+                if item.starts_with('{')
+                    && let Ok(Named { name }) = serde_json::from_str(item)
+                {
+                    members.push((name, item));
+                }
                 members.push((Step(index.to_string().into()), item));
             }
         }
@@ -60,18 +60,11 @@ impl<'a> Members<'a> {
 
     /// The JSON at `path`. A key may contain dots. Of items with one name, the last counts.
     pub(crate) fn get(&self, path: &str) -> Option<&'a str> {
-        let mut candidates = self.0.iter().filter_map(|(step, json)| {
+        let candidates = self.0.iter().rev().filter_map(|(step, json)| {
             let rest = path.strip_prefix(&*step.0)?;
             (rest.is_empty() || rest.starts_with('.')).then_some((rest, *json))
         });
-        let first = candidates.next()?;
-        let (rest, json) = candidates.fold(first, |best, next| {
-            if next.0.len() <= best.0.len() {
-                next
-            } else {
-                best
-            }
-        });
+        let (rest, json) = candidates.min_by_key(|(rest, _)| rest.len())?;
         rest.strip_prefix('.')
             .map_or(Some(json), |rest| Self::of(json).get(rest))
     }
@@ -133,14 +126,11 @@ mod tests {
     #[test]
     fn every_number_is_found_under_a_path_that_leads_to_it() {
         let mut found = Vec::new();
-        numbers(
-            &JSON.parse().unwrap(),
-            &mut String::new(),
-            &mut |path, number| found.push(format!("{path}={number}")),
-        );
+        let mut visit = |path: &str, number| found.push(format!("{path}={number}"));
+        numbers(&JSON.parse().unwrap(), &mut String::new(), &mut visit);
         assert_eq!(
-            found,
-            ["a.b=1.1", "a.c=2", "list.0=7", "list.x/y.z.value=0.5"]
+            found.join(" "),
+            "a.b=1.1 a.c=2 list.0=7 list.x/y.z.value=0.5"
         );
     }
 }

@@ -4,7 +4,8 @@ use highwater_client::kafka::Client;
 use highwater_protocol_admin::history::{HistoryQuery, HistorySource, Refusal};
 use highwater_schema::{Lookup, LookupError};
 
-use crate::{HistoryError, stream};
+use crate::HistoryError;
+use crate::stream::{self, Visit};
 
 /// Most devices were born within a day, and a search of all time may reach into the object store.
 const RECENT_MS: i64 = 24 * 3_600_000;
@@ -30,28 +31,21 @@ impl Lookup for ClientLookup {
         name: &str,
         time_ms: i64,
     ) -> Result<Option<(i64, Vec<u8>)>, LookupError> {
-        let (mut last, recent_ms) = (None, time_ms.saturating_sub(RECENT_MS));
-        for (since_ms, until_ms) in [
-            (recent_ms, time_ms.saturating_add(1)),
-            (i64::MIN, recent_ms),
-        ] {
-            let source = HistorySource::Mqtt(vec![name.to_owned()]);
+        let recent = time_ms.saturating_sub(RECENT_MS)..time_ms.saturating_add(1);
+        let earlier = i64::MIN..recent.start;
+        let mut last = None;
+        for times in [recent, earlier] {
             let query = HistoryQuery {
-                source,
-                since_ms,
-                until_ms,
+                source: HistorySource::Mqtt(vec![name.to_owned()]),
+                since_ms: times.start,
+                until_ms: times.end,
             };
-            let read = stream::read(
-                &mut self.0,
-                &query,
-                SEARCH_BYTES,
-                &mut |_, _, _| Ok(()),
-                &mut |_, entry| {
-                    last = Some((entry.timestamp, entry.value.unwrap_or_default().to_vec()));
-                    Ok(())
-                },
-            );
-            match read {
+            let progress = &mut |_, _, _| Ok(());
+            let visit: &mut Visit<'_> = &mut |_, entry| {
+                last = Some((entry.timestamp, entry.value.unwrap_or_default().to_vec()));
+                Ok(())
+            };
+            match stream::read(&mut self.0, &query, SEARCH_BYTES, progress, visit) {
                 Ok(()) if last.is_some() => break,
                 Ok(()) => {}
                 Err(HistoryError::Refused(Refusal::Invalid(why) | Refusal::Denied(why))) => {
@@ -68,8 +62,6 @@ impl Lookup for ClientLookup {
 #[must_use]
 pub fn registry_message(body: &[u8]) -> String {
     let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-    json["message"]
-        .as_str()
-        .unwrap_or("The registry has failed.")
-        .to_owned()
+    let message = json["message"].as_str();
+    message.unwrap_or("The registry has failed.").to_owned()
 }

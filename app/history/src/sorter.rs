@@ -39,6 +39,7 @@ struct Slot {
 pub(crate) struct Malformed;
 
 /// Invariant: `pending` has the floors of `pages`, and every released record is below all of them.
+#[derive(Default)]
 pub(crate) struct Sorter {
     pages: Vec<Page>,
     pending: BTreeSet<Key>,
@@ -54,13 +55,8 @@ impl Sorter {
     /// It holds about `bytes_max` bytes of records, and one more page.
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
-            pages: Vec::new(),
-            pending: BTreeSet::new(),
-            slots: Vec::new(),
-            bytes: Vec::new(),
             bytes_max,
-            due_len: 0,
-            last_released: None,
+            ..Self::default()
         }
     }
 
@@ -81,10 +77,7 @@ impl Sorter {
         lowest_ms: i64,
         entries: &[u8],
     ) -> Result<(), Malformed> {
-        assert!(
-            self.last_released.is_none(),
-            "a page is added after a release"
-        );
+        assert_eq!(self.last_released, None, "a page is added after a release");
         let floor = Key {
             timestamp: lowest_ms,
             page: self.pages.len() as u32,
@@ -96,24 +89,24 @@ impl Sorter {
         });
         self.pending.insert(floor);
         if entries.is_empty() {
-            Ok(())
-        } else {
-            self.load_page(floor, entries)
+            return Ok(());
         }
+        self.load_page(floor, entries)
     }
 
     /// The page to load next.
     pub(crate) fn wanted(&self) -> Option<HistoryRange> {
-        Some(self.pages[self.pending.first()?.page as usize].range)
+        self.pending.first().map(|floor| self.range_of(floor))
+    }
+
+    fn range_of(&self, key: &Key) -> HistoryRange {
+        self.pages[key.page as usize].range
     }
 
     /// The pages that are still to be loaded, in the order in which they are wanted. Between them, pages
     /// whose records were dropped may be wanted again.
     pub(crate) fn pending(&self) -> Vec<HistoryRange> {
-        self.pending
-            .iter()
-            .map(|floor| self.pages[floor.page as usize].range)
-            .collect()
+        Vec::from_iter(self.pending.iter().map(|floor| self.range_of(floor)))
     }
 
     /// The number of pages that are still to be loaded, and of all.
@@ -158,22 +151,14 @@ impl Sorter {
             return Ok(());
         }
         self.slots.sort_by_key(|slot| slot.key);
-        let count = self
-            .slots
-            .partition_point(|slot| bound.is_none_or(|bound| slot.key < bound));
-        for slot in &self.slots[..count] {
-            let last = self.last_released.replace(slot.key);
-            assert!(
-                last < Some(slot.key),
-                "{:?} is released after {last:?}",
-                slot.key
-            );
+        let is_next = |slot: &Slot| bound.is_none_or(|bound| slot.key < bound);
+        let count = self.slots.partition_point(is_next);
+        for Slot { key, start, .. } in &self.slots[..count] {
+            let last = self.last_released.replace(*key);
+            assert!(last < Some(*key), "{key:?} is released after {last:?}");
             let entry =
-                HistoryEntry::take(&mut &self.bytes[slot.start..]).expect("it was taken before");
-            visit(
-                self.pages[slot.key.page as usize].range.partition.partition,
-                entry,
-            )?;
+                HistoryEntry::take(&mut &self.bytes[*start..]).expect("it was taken before");
+            visit(self.range_of(key).partition.partition, entry)?;
         }
         self.slots.drain(..count);
         self.shrink();
@@ -243,16 +228,10 @@ mod tests {
                     end: Offset(from + PAGE_RECORDS),
                     planned_end: Offset(2_000),
                 };
-                let lowest = (from..range.end.0)
-                    .map(|offset| time(partition, offset))
-                    .min()
-                    .unwrap();
-                let bytes = if sorter.has_room() {
-                    entries(range, time)
-                } else {
-                    Vec::new()
-                };
-                sorter.add(range, lowest, &bytes).unwrap();
+                let times = (from..range.end.0).map(|offset| time(partition, offset));
+                let bytes = sorter.has_room().then(|| entries(range, time));
+                let bytes = bytes.unwrap_or_default();
+                sorter.add(range, times.min().unwrap(), &bytes).unwrap();
             }
         }
         let (mut sorted, mut load_count) = (Vec::new(), 0);
@@ -274,12 +253,9 @@ mod tests {
 
     #[test]
     fn pages_in_any_order_are_loaded_once_unless_many_overlap() {
-        let backlog = |offset| {
-            if (1_500..1_700).contains(&offset) {
-                offset - 1_400
-            } else {
-                offset
-            }
+        let backlog = |offset| match offset {
+            1_500..1_700 => offset - 1_400,
+            _ => offset,
         };
         assert!(sort(&|_, offset| offset as i64) <= 300);
         assert!(sort(&|_, _| 5) <= 300);

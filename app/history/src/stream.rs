@@ -46,10 +46,8 @@ pub(crate) fn read(
     let ranges = pages.plan()?;
     let page_bytes =
         (bytes_max / 8 / ranges.len().max(1)).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX) as u32;
-    let (mut done, total) = (
-        0,
-        ranges.iter().map(|range| range.end.since(range.from)).sum(),
-    );
+    let total = ranges.iter().map(|range| range.end.since(range.from)).sum();
+    let mut done = 0;
     for mut rest in ranges {
         let mut is_untouched = true;
         while rest.from < rest.end {
@@ -62,14 +60,8 @@ pub(crate) fn read(
                 Ok(page) => {
                     if let Some(lowest_ms) = page.lowest_ms {
                         is_untouched = false;
-                        sorter.add(
-                            HistoryRange {
-                                end: page.next,
-                                ..rest
-                            },
-                            lowest_ms,
-                            &page.entries,
-                        )?;
+                        let end = page.next;
+                        sorter.add(HistoryRange { end, ..rest }, lowest_ms, &page.entries)?;
                     }
                     page.next
                 }
@@ -82,10 +74,8 @@ pub(crate) fn read(
     thread::scope(|scope| {
         let (sender, ahead) = mpsc::sync_channel(1);
         if !planned.is_empty() {
-            let (builder, planned) = (
-                thread::Builder::new().name("highwater-pages".to_owned()),
-                &planned,
-            );
+            let builder = thread::Builder::new().name("highwater-pages".to_owned());
+            let planned = &planned;
             builder.spawn_scoped(scope, move || read_ahead(client, query, planned, &sender))?;
         }
         let (mut planned, mut ready) = (planned.iter().peekable(), VecDeque::new());
@@ -140,9 +130,9 @@ fn entries_of(
 ) -> Result<Bytes, HistoryError> {
     let mut entries = Bytes::new();
     while rest.from < rest.end {
-        let page = pages
-            .read(rest, PAGE_BYTES_MAX as u32, true, waiting)?
-            .map_err(|_| deleted())?;
+        let Ok(page) = pages.read(rest, PAGE_BYTES_MAX as u32, true, waiting)? else {
+            return Err(deleted());
+        };
         rest.from = page.next;
         entries = if entries.is_empty() {
             page.entries
