@@ -7,12 +7,14 @@ use highwater_record::Headers;
 use highwater_schema::{Decoded, Decoder, Message, sparkplug};
 use memchr::memmem::Finder;
 
-use crate::{ClientLookup, HistoryError, Progress, stream};
+use crate::HistoryError::{self, Lookup};
+use crate::stream::{self, Visit};
+use crate::{ClientLookup, Progress};
 
 /// What to read, and how.
 pub struct Reader<'a> {
     /// The connection.
-    pub client: &'a mut Client,
+    pub client: Client,
     /// The records.
     pub query: HistoryQuery,
     /// Only those whose name or value, stored or decoded, contains this text.
@@ -20,7 +22,7 @@ pub struct Reader<'a> {
     /// About how many bytes of records are held to sort them.
     pub bytes_max: usize,
     /// See [`Progress`].
-    pub progress: &'a mut Progress<'a>,
+    pub progress: Box<Progress<'a>>,
 }
 
 /// One record of the result.
@@ -35,21 +37,13 @@ pub(crate) struct Found<'a> {
 impl Reader<'_> {
     /// Passes every record to `visit`.
     pub(crate) fn read(
-        self,
+        mut self,
         visit: &mut dyn FnMut(&Found<'_>) -> Result<(), HistoryError>,
     ) -> Result<(), HistoryError> {
-        let Self {
-            client,
-            query,
-            search,
-            bytes_max,
-            progress,
-        } = self;
+        let (client, query) = (&mut self.client, &self.query);
         if query.since_ms >= query.until_ms {
-            return Err(Refusal::Invalid(
-                "The range of time is empty: its end must be after its start.".to_owned(),
-            )
-            .into());
+            let why = "The range of time is empty: its end must be after its start.";
+            return Err(Refusal::Invalid(why.to_owned()).into());
         }
         client.discover()?;
         let mut decoder = Decoder::new(match &query.source {
@@ -58,55 +52,34 @@ impl Reader<'_> {
         });
         let mut lookup = ClientLookup(client.sibling());
         // A device that is born again within the range may change its aliases.
-        let widened = with_births(&query).filter(|widened| {
-            client
-                .plan_history(widened)
-                .map_or(true, |plan| plan.is_ok())
-        });
-        let finder = Finder::new(&search);
-        let has = |bytes: &[u8]| finder.find(bytes).is_some();
-        let has_decoded = |decoded: &Decoded| matches!(decoded, Decoded::Json { text, .. } if has(text.as_bytes()));
-        stream::read(
-            client,
-            widened.as_ref().unwrap_or(&query),
-            bytes_max,
-            progress,
-            &mut |partition, entry| {
-                let (name, bytes) = (
-                    entry.name.unwrap_or_default(),
-                    entry.value.unwrap_or_default(),
-                );
-                let message = Message {
-                    name,
-                    time_ms: entry.timestamp,
-                    has_guid: !entry.headers.is_empty()
-                        && Headers::new(entry.headers).any(|(key, _)| Decoder::is_guid_header(key)),
-                    value: bytes,
-                };
-                let value = decoder
-                    .value(&mut lookup, message)
-                    .map_err(HistoryError::Lookup)?;
-                let key = decoder
-                    .key(&mut lookup, name)
-                    .map_err(HistoryError::Lookup)?;
-                let is_wanted = (widened.is_none() || selects(&query.source, name))
-                    && (search.is_empty()
-                        || has(name)
-                        || has(bytes)
-                        || has_decoded(&key)
-                        || has_decoded(&value));
-                if is_wanted {
-                    visit(&Found {
-                        partition,
-                        entry,
-                        key,
-                        value,
-                    })
-                } else {
-                    Ok(())
-                }
-            },
-        )
+        let widened = with_births(query)
+            .filter(|widened| !matches!(client.plan_history(widened), Ok(Err(_))));
+        let finder = Finder::new(&self.search);
+        let decode: &mut Visit<'_> = &mut |partition, entry| {
+            let name = entry.name.unwrap_or_default();
+            let message = Message {
+                name,
+                time_ms: entry.timestamp,
+                has_guid: !entry.headers.is_empty()
+                    && Headers::new(entry.headers).any(|(key, _)| Decoder::is_guid_header(key)),
+                value: entry.value.unwrap_or_default(),
+            };
+            let value = decoder.value(&mut lookup, message).map_err(Lookup)?;
+            let key = decoder.key(&mut lookup, name).map_err(Lookup)?;
+            let found = Found {
+                partition,
+                entry,
+                key,
+                value,
+            };
+            let is_selected = widened.is_none() || selects(&query.source, name);
+            if is_selected && (self.search.is_empty() || found.contains(&finder)) {
+                visit(&found)?;
+            }
+            Ok(())
+        };
+        let query = widened.as_ref().unwrap_or(query);
+        stream::read(client, query, self.bytes_max, &mut self.progress, decode)
     }
 }
 
@@ -115,17 +88,12 @@ fn with_births(query: &HistoryQuery) -> Option<HistoryQuery> {
     let mut widened = query.clone();
     match &mut widened.source {
         HistorySource::Mqtt(filters) => {
-            let births = Vec::from_iter(
-                filters
-                    .iter()
-                    .filter_map(|filter| sparkplug::birth_filter(filter)),
-            );
-            filters.extend(births);
+            let names = filters.iter().map(String::as_str);
+            filters.extend(Vec::from_iter(names.filter_map(sparkplug::birth_filter)));
         }
         HistorySource::Kafka { keys, .. } => {
-            let births = keys
-                .iter()
-                .filter_map(|key| sparkplug::birth_filter(str::from_utf8(key).ok()?));
+            let names = keys.iter().filter_map(|key| str::from_utf8(key).ok());
+            let births = names.filter_map(sparkplug::birth_filter);
             keys.extend(Vec::from_iter(births.map(bytes::Bytes::from)));
         }
     }
@@ -141,6 +109,14 @@ fn selects(source: &HistorySource, name: &[u8]) -> bool {
 }
 
 impl Found<'_> {
+    /// Whether the name or the value, stored or decoded, contains the text of `finder`.
+    fn contains(&self, finder: &Finder<'_>) -> bool {
+        let has = |bytes: &[u8]| finder.find(bytes).is_some();
+        let has_decoded = |decoded: &Decoded| matches!(decoded, Decoded::Json { text, .. } if has(text.as_bytes()));
+        let mut stored = self.entry.name.into_iter().chain(self.entry.value);
+        stored.any(has) || has_decoded(&self.key) || has_decoded(&self.value)
+    }
+
     /// The value as JSON, if it is decoded or is JSON text.
     pub(crate) fn json(&self) -> Option<&str> {
         match &self.value {

@@ -1,6 +1,5 @@
 //! Writes the records of a query as CSV or as JSON lines.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::sync::LazyLock;
@@ -48,16 +47,22 @@ pub struct Summary {
 
 /// The columns and the syntax of an export.
 pub struct Export {
-    format: RowFormat,
     is_mqtt: bool,
     /// Each path with the name of its column.
     fields: Vec<(String, String)>,
-    out: Vec<u8>,
+    cells: Cells,
     /// The last second that was written, and its text.
     second: (i64, String),
 }
 
+/// The rows that are not written yet. Within a row, a comma follows each cell.
+struct Cells {
+    format: RowFormat,
+    out: Vec<u8>,
+}
+
 /// The content of one cell.
+#[derive(Clone, Copy)]
 enum Cell<'a> {
     Null,
     Json(&'a str),
@@ -73,48 +78,31 @@ impl Export {
         format: RowFormat,
         source: &HistorySource,
         fields: &[String],
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, HistoryError> {
         let is_valid = |path: &String| (1..=PATH_BYTES_MAX).contains(&path.len());
-        if fields.len() > FIELDS_MAX
-            || !fields.iter().all(is_valid)
-            || BTreeSet::from_iter(fields).len() < fields.len()
-        {
-            return Err(Refusal::Invalid(format!(
+        let has_repeats = BTreeSet::from_iter(fields).len() < fields.len();
+        if fields.len() > FIELDS_MAX || has_repeats || !fields.iter().all(is_valid) {
+            let why = format!(
                 "Give at most {FIELDS_MAX} different fields, each of 1 to {PATH_BYTES_MAX} bytes."
-            )));
+            );
+            return Err(Refusal::Invalid(why).into());
         }
-        let mut export = Self {
-            format,
-            is_mqtt: matches!(source, HistorySource::Mqtt(_)),
-            fields: Vec::new(),
-            out: Vec::with_capacity(2 * CHUNK_BYTES),
-            second: (i64::MIN, String::new()),
+        let is_mqtt = matches!(source, HistorySource::Mqtt(_));
+        let (fixed, whole) = names(is_mqtt);
+        let with_column = |path: &String| {
+            let mut taken = fixed.iter().chain(&["error"]);
+            if taken.any(|name| path.eq_ignore_ascii_case(name)) {
+                return (path.clone(), format!("{whole}.{path}"));
+            }
+            (path.clone(), path.clone())
         };
-        let (fixed, whole) = export.names();
-        for path in fields {
-            let is_taken = fixed
-                .iter()
-                .chain(&["error"])
-                .any(|name| path.eq_ignore_ascii_case(name));
-            export.fields.push((
-                path.clone(),
-                if is_taken {
-                    format!("{whole}.{path}")
-                } else {
-                    path.clone()
-                },
-            ));
-        }
-        Ok(export)
-    }
-
-    /// The first columns, and that of the whole value.
-    fn names(&self) -> (&'static [&'static str], &'static str) {
-        if self.is_mqtt {
-            (&["time", "topic"], "payload")
-        } else {
-            (&["time", "partition", "offset", "key"], "value")
-        }
+        let out = Vec::with_capacity(2 * CHUNK_BYTES);
+        Ok(Self {
+            is_mqtt,
+            fields: fields.iter().map(with_column).collect(),
+            cells: Cells { format, out },
+            second: (i64::MIN, String::new()),
+        })
     }
 
     /// Writes all records of `reader` to `out`. Nothing is written before all partitions were searched.
@@ -122,7 +110,7 @@ impl Export {
     /// # Errors
     /// [`HistoryError`]. If rows were written, a last line follows on which a parser of the format fails.
     pub fn run(mut self, reader: Reader<'_>, out: &mut dyn Write) -> Result<Summary, HistoryError> {
-        if self.format == RowFormat::Csv {
+        if self.cells.format == RowFormat::Csv {
             self.put_header();
         }
         let (mut summary, mut has_written) = (Summary::default(), false);
@@ -132,122 +120,155 @@ impl Export {
             summary.count += 1;
             summary.undecoded_count += u64::from(failure.is_some());
             summary.first_failure = summary.first_failure.take().or(failure);
-            if self.out.len() >= CHUNK_BYTES {
+            if self.cells.out.len() >= CHUNK_BYTES {
                 has_written = true;
-                out.write_all(&self.out)?;
-                self.out.clear();
+                out.write_all(&self.cells.out)?;
+                self.cells.out.clear();
             }
             Ok(())
         });
-        match result {
-            Ok(()) => out
-                .write_all(&self.out)
-                .and_then(|()| out.flush())
-                .map(|()| summary)
-                .map_err(Into::into),
-            Err(error) => {
-                if has_written && !matches!(error, HistoryError::Output(_)) {
-                    // The quote is never closed.
-                    let _ = writeln!(
-                        out,
-                        "\"INCOMPLETE: {}",
-                        error.to_string().replace(['"', '\n'], " ")
-                    );
-                }
-                Err(error)
+        if let Err(error) = result {
+            if has_written && !matches!(error, HistoryError::Output(_)) {
+                let why = error.to_string().replace(['"', '\n'], " ");
+                // The quote is never closed.
+                let _ = writeln!(out, "\"INCOMPLETE: {why}");
             }
+            return Err(error);
         }
+        out.write_all(&self.cells.out)?;
+        out.flush()?;
+        Ok(summary)
     }
 
     fn put_header(&mut self) {
-        let (fixed, whole) = self.names();
-        let columns = Vec::from_iter(self.fields.iter().map(|(_, column)| column.as_str()));
-        let columns = if columns.is_empty() {
-            vec![whole]
-        } else {
-            columns
-        };
-        for name in fixed.iter().chain(&columns).chain(&["error"]) {
-            put_csv(&mut self.out, &Cell::Bytes(name.as_bytes()));
-            self.out.push(b',');
+        let (fixed, whole) = names(self.is_mqtt);
+        let mut columns = Vec::from_iter(self.fields.iter().map(|(_, column)| column.as_str()));
+        if columns.is_empty() {
+            columns.push(whole);
         }
-        self.end_row();
+        for name in fixed.iter().chain(&columns).chain(&["error"]) {
+            self.cells.put(name, Cell::Bytes(name.as_bytes()));
+        }
+        self.cells.end_row();
     }
 
     fn put_row(&mut self, found: &Found<'_>, failure: Option<&str>) {
-        let (entry, format) = (&found.entry, self.format);
-        if format == RowFormat::Jsonl {
-            self.out.push(b'{');
+        let (entry, is_csv) = (&found.entry, self.cells.format == RowFormat::Csv);
+        if !is_csv {
+            self.cells.out.push(b'{');
         }
         self.put_time(entry.timestamp);
-        let (fixed, whole) = self.names();
-        let out = &mut self.out;
+        let (fixed, whole) = names(self.is_mqtt);
+        let cells = &mut self.cells;
         if !self.is_mqtt {
-            for (name, number) in [
-                ("partition", found.partition.into()),
-                ("offset", entry.offset.0),
-            ] {
-                put_name(out, format, name, "");
-                put_serialized(out, &number);
-                out.push(b',');
-            }
+            cells.put_number("partition", found.partition.into());
+            cells.put_number("offset", entry.offset.0);
         }
         let key = match &found.key {
             Decoded::Json { text, .. } => Cell::Json(text),
             Decoded::Plain | Decoded::Failed(_) => entry.name.map_or(Cell::Null, Cell::Bytes),
         };
-        put(out, format, fixed[fixed.len() - 1], &key);
-        let raw = || entry.value.map_or(Cell::Null, Cell::Bytes);
+        cells.put(fixed[fixed.len() - 1], key);
+        let raw = entry.value.map_or(Cell::Null, Cell::Bytes);
         if self.fields.is_empty() {
             // In CSV, text is the same whether or not it is JSON, unless it begins like a formula or a string.
-            let is_same = format == RowFormat::Csv
+            let is_same = is_csv
                 && found.value == Decoded::Plain
                 && entry.value.is_some_and(|bytes| bytes.starts_with(b"{"));
-            put(
-                out,
-                format,
-                whole,
-                &if is_same {
-                    raw()
-                } else {
-                    found.json().map_or_else(raw, Cell::Json)
-                },
-            );
-            if format == RowFormat::Jsonl && !entry.headers.is_empty() {
-                put_headers(
-                    out,
-                    if self.is_mqtt {
-                        "user_properties"
-                    } else {
-                        "headers"
-                    },
-                    entry.headers,
-                );
+            let json = if is_same { None } else { found.json() };
+            cells.put(whole, json.map_or(raw, Cell::Json));
+            let has_headers = !is_csv && !entry.headers.is_empty();
+            if has_headers && self.is_mqtt {
+                cells.put_headers("user_properties", entry.headers);
+            } else if has_headers {
+                cells.put_headers("headers", entry.headers);
             }
         } else {
             let json = found.json();
             let members = Members::of(json.unwrap_or_default());
+            let is_object = json.is_some_and(|json| json.starts_with('{'));
             for (path, column) in &self.fields {
-                let is_whole = path == WHOLE
-                    && failure.is_none()
-                    && !json.is_some_and(|json| json.starts_with('{'));
-                let cell = if is_whole {
-                    json.map_or_else(raw, Cell::Json)
+                if path == WHOLE && failure.is_none() && !is_object {
+                    cells.put(column, json.map_or(raw, Cell::Json));
                 } else {
-                    members.get(path).map_or(Cell::Null, Cell::Json)
-                };
-                put(out, format, column, &cell);
+                    cells.put(column, members.get(path).map_or(Cell::Null, Cell::Json));
+                }
             }
         }
-        if format == RowFormat::Csv || failure.is_some() {
-            put(
-                out,
-                format,
-                "error",
-                &failure.map_or(Cell::Null, |why| Cell::Bytes(why.as_bytes())),
-            );
+        if is_csv || failure.is_some() {
+            let why = failure.map(str::as_bytes);
+            cells.put("error", why.map_or(Cell::Null, Cell::Bytes));
         }
-        self.end_row();
+        cells.end_row();
+    }
+
+    /// A record without a timestamp, or with one beyond the year 9999, has no time.
+    fn put_time(&mut self, ms: i64) {
+        let (second, rest) = (ms.div_euclid(1_000), ms.rem_euclid(1_000));
+        if second != self.second.0 {
+            let text = match jiff::Timestamp::from_second(second) {
+                Ok(time) if ms >= 0 => time.to_string().replace('Z', "."),
+                _ => String::new(),
+            };
+            self.second = (second, text);
+        }
+        if self.second.1.is_empty() {
+            return self.cells.put("time", Cell::Null);
+        }
+        let quote: &[u8] = match self.cells.format {
+            RowFormat::Csv => b"",
+            RowFormat::Jsonl => b"\"",
+        };
+        self.cells.put_name("time", "");
+        let digits = [rest / 100, rest / 10 % 10, rest % 10].map(|digit| b'0' + digit as u8);
+        for part in [quote, self.second.1.as_bytes(), &digits, b"Z", quote, b","] {
+            self.cells.out.extend_from_slice(part);
+        }
+    }
+}
+
+/// The first columns, and that of the whole value.
+fn names(is_mqtt: bool) -> (&'static [&'static str], &'static str) {
+    if is_mqtt {
+        (&["time", "topic"], "payload")
+    } else {
+        (&["time", "partition", "offset", "key"], "value")
+    }
+}
+
+impl Cells {
+    fn put(&mut self, name: &str, cell: Cell<'_>) {
+        match (self.format, cell) {
+            (RowFormat::Csv, _) => put_csv(&mut self.out, cell),
+            (RowFormat::Jsonl, Cell::Null) => self.put_json(name, "null"),
+            (RowFormat::Jsonl, Cell::Json(json)) => self.put_json(name, json),
+            (RowFormat::Jsonl, Cell::Bytes(bytes)) => {
+                match text_kinds(bytes).and_then(|_| str::from_utf8(bytes).ok()) {
+                    Some(text) => self.put_scalar(name, "", text),
+                    None => self.put_scalar(name, "_base64", BASE64_STANDARD.encode(bytes)),
+                }
+            }
+        }
+        self.out.push(b',');
+    }
+
+    fn put_number(&mut self, name: &str, number: u64) {
+        self.put_scalar(name, "", number);
+        self.out.push(b',');
+    }
+
+    fn put_headers(&mut self, name: &str, block: &[u8]) {
+        self.put_name(name, "");
+        self.out.push(b'[');
+        for (key, value) in Headers::new(block) {
+            self.out.push(b'{');
+            self.put("key", Cell::Bytes(key));
+            self.put("value", value.map_or(Cell::Null, Cell::Bytes));
+            self.out.pop();
+            self.out.extend_from_slice(b"},");
+        }
+        self.out.pop_if(|last| *last == b',');
+        self.out.extend_from_slice(b"],");
     }
 
     fn end_row(&mut self) {
@@ -258,98 +279,29 @@ impl Export {
         });
     }
 
-    /// A record without a timestamp, or with one beyond the year 9999, has no time.
-    fn put_time(&mut self, ms: i64) {
-        let (second, rest) = (ms.div_euclid(1_000), ms.rem_euclid(1_000));
-        if second != self.second.0 {
-            let time = jiff::Timestamp::from_second(second)
-                .ok()
-                .filter(|_| ms >= 0);
-            self.second = (
-                second,
-                time.map_or(String::new(), |time| time.to_string().replace('Z', ".")),
-            );
-        }
-        if self.second.1.is_empty() {
-            return put(&mut self.out, self.format, "time", &Cell::Null);
-        }
-        let quote: &[u8] = if self.format == RowFormat::Jsonl {
-            b"\""
-        } else {
-            b""
-        };
-        put_name(&mut self.out, self.format, "time", "");
-        let digits = [rest / 100, rest / 10 % 10, rest % 10].map(|digit| b'0' + digit as u8);
-        for part in [quote, self.second.1.as_bytes(), &digits, b"Z", quote, b","] {
-            self.out.extend_from_slice(part);
+    fn put_json(&mut self, name: &str, json: &str) {
+        self.put_name(name, "");
+        let start = self.out.len();
+        self.out.extend_from_slice(json.as_bytes());
+        // A line break cannot be inside a string.
+        for at in memchr::memchr2_iter(b'\n', b'\r', json.as_bytes()) {
+            self.out[start + at] = b' ';
         }
     }
-}
 
-/// Appends a cell and a comma.
-fn put(out: &mut Vec<u8>, format: RowFormat, name: &str, cell: &Cell<'_>) {
-    match (format, cell) {
-        (RowFormat::Csv, _) => put_csv(out, cell),
-        (RowFormat::Jsonl, Cell::Null) => {
-            put_name(out, format, name, "");
-            out.extend_from_slice(b"null");
-        }
-        (RowFormat::Jsonl, Cell::Json(json)) => {
-            put_name(out, format, name, "");
-            let start = out.len();
-            out.extend_from_slice(json.as_bytes());
-            // A line break cannot be inside a string.
-            for at in memchr::memchr2_iter(b'\n', b'\r', json.as_bytes()) {
-                out[start + at] = b' ';
-            }
-        }
-        (RowFormat::Jsonl, Cell::Bytes(bytes)) => {
-            let text = text_kinds(bytes).and_then(|_| str::from_utf8(bytes).ok());
-            put_name(
-                out,
-                format,
-                name,
-                if text.is_some() { "" } else { "_base64" },
-            );
-            put_serialized(
-                out,
-                &text.map_or_else(|| Cow::Owned(BASE64_STANDARD.encode(bytes)), Cow::Borrowed),
-            );
+    fn put_scalar(&mut self, name: &str, suffix: &str, value: impl Serialize) {
+        self.put_name(name, suffix);
+        serde_json::to_writer(&mut self.out, &value).expect("a Vec takes any scalar");
+    }
+
+    fn put_name(&mut self, name: &str, suffix: &str) {
+        if self.format == RowFormat::Jsonl {
+            serde_json::to_writer(&mut self.out, name).expect("a Vec takes any string");
+            self.out.pop();
+            self.out.extend_from_slice(suffix.as_bytes());
+            self.out.extend_from_slice(b"\":");
         }
     }
-    out.push(b',');
-}
-
-fn put_name(out: &mut Vec<u8>, format: RowFormat, name: &str, suffix: &str) {
-    if format == RowFormat::Jsonl {
-        put_serialized(out, name);
-        out.pop();
-        out.extend_from_slice(suffix.as_bytes());
-        out.extend_from_slice(b"\":");
-    }
-}
-
-fn put_serialized(out: &mut Vec<u8>, value: &(impl Serialize + ?Sized)) {
-    serde_json::to_writer(out, value).expect("a Vec takes any scalar");
-}
-
-fn put_headers(out: &mut Vec<u8>, name: &str, block: &[u8]) {
-    put_name(out, RowFormat::Jsonl, name, "");
-    out.push(b'[');
-    for (key, value) in Headers::new(block) {
-        out.push(b'{');
-        put(out, RowFormat::Jsonl, "key", &Cell::Bytes(key));
-        put(
-            out,
-            RowFormat::Jsonl,
-            "value",
-            &value.map_or(Cell::Null, Cell::Bytes),
-        );
-        out.pop();
-        out.extend_from_slice(b"},");
-    }
-    out.pop_if(|last| *last == b',');
-    out.extend_from_slice(b"],");
 }
 
 /// The kinds of bytes, as bits. In some languages, spreadsheets split at a semicolon.
@@ -376,12 +328,12 @@ fn text_kinds(bytes: &[u8]) -> Option<u8> {
         .then_some(kinds)
 }
 
-fn put_csv(out: &mut Vec<u8>, cell: &Cell<'_>) {
-    let bytes = match *cell {
+fn put_csv(out: &mut Vec<u8>, cell: Cell<'_>) {
+    let bytes = match cell {
         Cell::Null | Cell::Json("null") => return,
         Cell::Json(json) if json.starts_with('"') => {
             let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
-            return put_csv(out, &Cell::Bytes(text.as_bytes()));
+            return put_csv(out, Cell::Bytes(text.as_bytes()));
         }
         Cell::Json(json) => json.as_bytes(),
         Cell::Bytes(bytes) => bytes,
@@ -425,16 +377,14 @@ mod tests {
             value: Some(payload),
             headers: &[],
         };
-        export.put_row(
-            &Found {
-                partition: 0,
-                entry,
-                key: Decoded::Plain,
-                value: Decoded::Plain,
-            },
-            None,
-        );
-        String::from_utf8(export.out).unwrap()
+        let found = Found {
+            partition: 0,
+            entry,
+            key: Decoded::Plain,
+            value: Decoded::Plain,
+        };
+        export.put_row(&found, None);
+        String::from_utf8(export.cells.out).unwrap()
     }
 
     #[test]
@@ -452,33 +402,26 @@ mod tests {
             (b"base64:x", "base64:YmFzZTY0Ong="),
             (b"", ""),
         ] {
-            assert_eq!(
-                row(RowFormat::Csv, &[], payload),
-                format!("1970-01-01T00:00:01.007Z,a/b,{cell},\r\n")
-            );
+            let expected = format!("1970-01-01T00:00:01.007Z,a/b,{cell},\r\n");
+            assert_eq!(row(RowFormat::Csv, &[], payload), expected);
         }
     }
 
     #[test]
     fn in_jsonl_a_row_is_one_line_with_the_chosen_fields() {
-        for (fields, payload, rest) in [
-            (
-                &[][..],
-                &b"{\n\"t\": 1.10}"[..],
-                r#""payload":{ "t": 1.10}"#,
-            ),
-            (&[], b"on", r#""payload":"on""#),
-            (&[], b"\xff", r#""payload_base64":"/w==""#),
-            (&["value"], b"21.5", r#""value":21.5"#),
-            (
-                &["value", "time", "a.b"],
-                br#"{"time":5,"a":{"b":"x"}}"#,
-                r#""value":null,"payload.time":5,"a.b":"x""#,
-            ),
-        ] {
-            let expected =
-                format!("{{\"time\":\"1970-01-01T00:00:01.007Z\",\"topic\":\"a/b\",{rest}}}\n");
+        let check = |fields: &[&str], payload: &[u8], rest: &str| {
+            let start = r#""time":"1970-01-01T00:00:01.007Z","topic":"a/b""#;
+            let expected = format!("{{{start},{rest}}}\n");
             assert_eq!(row(RowFormat::Jsonl, fields, payload), expected);
-        }
+        };
+        check(&[], b"{\n\"t\": 1.10}", r#""payload":{ "t": 1.10}"#);
+        check(&[], b"on", r#""payload":"on""#);
+        check(&[], b"\xff", r#""payload_base64":"/w==""#);
+        check(&["value"], b"21.5", r#""value":21.5"#);
+        check(
+            &["value", "time", "a.b"],
+            br#"{"time":5,"a":{"b":"x"}}"#,
+            r#""value":null,"payload.time":5,"a.b":"x""#,
+        );
     }
 }

@@ -97,31 +97,27 @@ pub(super) fn run(args: HistoryArgs) -> Result<(), Failure> {
         Style::Jsonl => RowFormat::Jsonl,
         Style::Csv => RowFormat::Csv,
     };
-    let export = Export::new(format, &query.source, &args.fields).map_err(HistoryError::from)?;
+    let export = Export::new(format, &query.source, &args.fields)?;
     let mut meter = Meter::new();
     let reader = Reader {
-        client: &mut args.bootstrap.connect()?,
+        client: args.bootstrap.connect()?,
         query,
         search: args.search.unwrap_or_default(),
         bytes_max: SORT_BYTES,
-        progress: &mut |phase, done, total| {
+        progress: Box::new(move |phase, done, total| {
             meter.show(phase, done, total);
             Ok(())
-        },
+        }),
     };
-    let summary = export.run(reader, &mut terminal::raw_stdout().lock());
-    drop(meter);
-    let summary = summary?;
+    let summary = export.run(reader, &mut terminal::raw_stdout().lock())?;
     if summary.count == 0 {
         output::note(
             "No stored message matches in this range of time. Times are in UTC unless they have an offset.",
         );
     }
     if let Some(why) = summary.first_failure {
-        output::note(&format!(
-            "{} had an error. The first: {why}",
-            output::count(summary.undecoded_count, "message")
-        ));
+        let messages = output::count(summary.undecoded_count, "message");
+        output::note(&format!("{messages} had an error. The first: {why}"));
     }
     Ok(())
 }
@@ -145,10 +141,9 @@ impl Meter {
     }
 
     fn show(&mut self, phase: Phase, done: u64, total: u64) {
-        let verb = if phase == Phase::Searching {
-            "searching"
-        } else {
-            "writing"
+        let verb = match phase {
+            Phase::Searching => "searching",
+            Phase::Reading => "writing",
         };
         if phase == Phase::Reading && io::IsTerminal::is_terminal(&terminal::raw_stdout()) {
             self.bar.finish_and_clear();
@@ -159,10 +154,8 @@ impl Meter {
             });
             self.bar.set_message(verb);
         } else if self.printed_at.elapsed() >= PRINT_INTERVAL {
-            output::note(&format!(
-                "{verb}: {} %",
-                100 * u128::from(done) / u128::from(total.max(1))
-            ));
+            let percent = 100 * u128::from(done) / u128::from(total.max(1));
+            output::note(&format!("{verb}: {percent} %"));
             self.printed_at = Instant::now();
         }
     }
@@ -177,9 +170,7 @@ impl From<HistoryError> for Failure {
             HistoryError::Refused(Refusal::Denied(_)) => exit::NOT_AUTHORISED,
             HistoryError::Refused(Refusal::NotFound(_)) | HistoryError::Lookup(_) => exit::FAILED,
         };
-        Self {
-            code,
-            message: error.to_string(),
-        }
+        let message = error.to_string();
+        Self { code, message }
     }
 }

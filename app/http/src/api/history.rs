@@ -51,25 +51,19 @@ struct Parameters {
 }
 
 impl Parameters {
-    fn parse(text: Option<&str>, now_ms: i64) -> Result<Self, ApiError> {
+    fn parse(text: &str, now_ms: i64) -> Result<Self, ApiError> {
         let (mut filters, mut topic, mut keys) = (Vec::new(), None, Vec::new());
         let (mut fields, mut search, mut format) = (Vec::new(), String::new(), RowFormat::Jsonl);
         let (mut since_ms, mut until_ms) = (i64::MIN, i64::MAX);
-        for (name, value) in
-            form_urlencoded::parse(text.unwrap_or_default().as_bytes()).into_owned()
-        {
+        for (name, value) in form_urlencoded::parse(text.as_bytes()).into_owned() {
             let time = || {
-                bound(&value, now_ms).ok_or_else(|| {
-                    invalid(format!(
-                        "`{name}` must be {BOUND_SYNTAX}. In a URL, + is %2B."
-                    ))
-                })
+                let why = format!("`{name}` must be {BOUND_SYNTAX}. In a URL, + is %2B.");
+                bound(&value, now_ms).ok_or(invalid(why))
             };
             match (&*name, &*value) {
                 ("filter", _) if value.split('/').any(|level| level == " ") => {
-                    return Err(invalid(
-                        "A level of `filter` is a space. In a URL, the wildcard + is %2B.",
-                    ));
+                    let why = "A level of `filter` is a space. In a URL, the wildcard + is %2B.";
+                    return Err(invalid(why));
                 }
                 ("filter", _) => filters.push(value),
                 ("topic", _) if topic.is_none() => topic = Some(value),
@@ -93,9 +87,9 @@ impl Parameters {
             Some(topic) if filters.is_empty() => HistorySource::Kafka { topic, keys },
             None if !filters.is_empty() && keys.is_empty() => HistorySource::Mqtt(filters),
             _ => {
-                return Err(invalid(
-                    "Give either an MQTT `filter`, or a Kafka `topic` with or without a `key`.",
-                ));
+                let why =
+                    "Give either an MQTT `filter`, or a Kafka `topic` with or without a `key`.";
+                return Err(invalid(why));
             }
         };
         let query = HistoryQuery {
@@ -129,23 +123,15 @@ impl Running {
         activity: Activity,
         permit: CallPermit,
     ) -> Result<Self, ApiError> {
-        let account = state
-            .engine
-            .memory()
-            .expect("the dispatcher has checked the engine");
-        let (turns, owner) = (
-            state.history_turns.get_or_init(|| turns(account.budget())),
-            user.0.owner(),
-        );
-        let memory = account.gauge(MemoryKind::HttpResponses);
-        let turn = tokio::time::timeout(TURN_TIMEOUT, turns.acquire_for(owner)).await;
-        let busy = |_| {
-            ApiError::new(
-                StatusCode::TOO_MANY_REQUESTS,
-                "Too many histories are being read. Retry in a moment.",
-            )
+        let account = state.engine.memory();
+        let account = account.expect("the dispatcher has checked the engine");
+        let turns = state.history_turns.get_or_init(|| turns(account.budget()));
+        let turn = tokio::time::timeout(TURN_TIMEOUT, turns.acquire_for(user.0.owner()));
+        let Ok(turn) = turn.await else {
+            let why = "Too many histories are being read. Retry in a moment.";
+            return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, why));
         };
-        let turn = turn.map_err(busy)?;
+        let memory = account.gauge(MemoryKind::HttpResponses);
         memory.add(REQUEST_BYTES);
         Ok(Self {
             state: state.clone(),
@@ -157,32 +143,25 @@ impl Running {
         })
     }
 
-    /// Passes a reader to `work`. It ends when the client has left or its login is revoked.
-    fn read<T>(
-        &self,
-        mut client: Client,
-        parameters: &Parameters,
-        work: impl FnOnce(Reader<'_>) -> T,
-    ) -> T {
-        let mut progress = |_, _, _| {
-            let user = self.user.clone();
-            let check = self
-                .state
-                .engine
-                .call(async move |engine| user.check_again(&engine.logins));
-            match self.event_loop.block_on(check).flatten() {
-                Err(error) => Err(Refusal::Denied(error.message().to_owned()).into()),
-                Ok(()) if self.activity.mark() => Ok(()),
-                Ok(()) => Err(HistoryError::Output(io::ErrorKind::BrokenPipe.into())),
-            }
-        };
-        work(Reader {
-            client: &mut client,
+    /// Fails when the client has left or its login is revoked.
+    fn check_client(&self) -> Result<(), HistoryError> {
+        let (engine, user) = (&self.state.engine, self.user.clone());
+        let check = engine.call(async move |engine| user.check_again(&engine.logins));
+        match self.event_loop.block_on(check).flatten() {
+            Err(error) => Err(Refusal::Denied(error.message().to_owned()).into()),
+            Ok(()) if self.activity.mark() => Ok(()),
+            Ok(()) => Err(HistoryError::Output(io::ErrorKind::BrokenPipe.into())),
+        }
+    }
+
+    fn reader(&self, client: Client, parameters: &Parameters) -> Reader<'_> {
+        Reader {
+            client,
             query: parameters.query.clone(),
             search: parameters.search.clone(),
             bytes_max: SORT_BYTES,
-            progress: &mut progress,
-        })
+            progress: Box::new(|_, _, _| self.check_client()),
+        }
     }
 }
 
@@ -238,31 +217,25 @@ async fn messages(
         let why = "With HTTP/1.0, an incomplete download would look complete. Use HTTP/1.1; in nginx, set proxy_http_version 1.1.";
         return Err(ApiError::new(StatusCode::HTTP_VERSION_NOT_SUPPORTED, why));
     }
-    let parameters = Parameters::parse(query.as_deref(), now_ms())?;
-    let export = Export::new(
-        parameters.format,
-        &parameters.query.source,
-        &parameters.fields,
-    )
-    .map_err(HistoryError::from)?;
+    let parameters = Parameters::parse(&query.unwrap_or_default(), now_ms())?;
+    let source = &parameters.query.source;
+    let export = Export::new(parameters.format, source, &parameters.fields)?;
     let (content_type, extension) = match parameters.format {
         RowFormat::Csv => ("text/csv; charset=utf-8", "csv"),
         RowFormat::Jsonl => ("application/x-ndjson", "jsonl"),
     };
     let disposition = format!("attachment; filename=\"history.{extension}\"");
-    let head = (
-        [(header::CONTENT_TYPE, content_type)],
-        [(header::CONTENT_DISPOSITION, disposition)],
-    );
+    let headers = [
+        (header::CONTENT_TYPE, content_type.to_owned()),
+        (header::CONTENT_DISPOSITION, disposition),
+    ];
     let running = Running::admit(&state, &user, activity, permit).await?;
     let (sender, mut chunks) = mpsc::channel::<Chunk>(2);
     let work = move |mut client: Client| {
         // DuckDB asks for the length first, which only the whole work would tell.
         let result = if method == Method::HEAD {
-            client
-                .plan_history(&parameters.query)
-                .map_err(HistoryError::from)
-                .and_then(|plan| Ok(plan.map(drop)?))
+            let plan = client.plan_history(&parameters.query).map_err(Into::into);
+            plan.and_then(|plan| Ok(plan.map(drop)?))
         } else {
             let (unsent, all_sent) = std::sync::mpsc::channel();
             let mut out = Chunks {
@@ -270,13 +243,11 @@ async fn messages(
                 activity: &running.activity,
                 unsent,
             };
-            let result = running.read(client, &parameters, move |reader| {
-                export.run(reader, &mut out)
-            });
+            let result = export.run(running.reader(client, &parameters), &mut out);
+            drop(out);
             // At an error, hyper discards what it has not written, which ends with the line that says so.
-            result
-                .map(drop)
-                .inspect_err(|_| while all_sent.recv().is_ok() {})
+            while result.is_err() && all_sent.recv().is_ok() {}
+            result.map(drop)
         };
         let _ = sender.blocking_send(result.map(|()| None));
     };
@@ -290,7 +261,7 @@ async fn messages(
             .map(|chunk| chunk.expect("the thread sends its outcome").transpose()),
     });
     let body = Body::from_stream(futures_util::StreamExt::fuse(body));
-    Ok((head.0, head.1, Extension(Streamed), body).into_response())
+    Ok((headers, Extension(Streamed), body).into_response())
 }
 
 async fn points(
@@ -299,15 +270,13 @@ async fn points(
     (Extension(activity), Extension(permit)): (Extension<Activity>, Extension<CallPermit>),
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
-    let mut parameters = Parameters::parse(query.as_deref(), now_ms())?;
+    let mut parameters = Parameters::parse(&query.unwrap_or_default(), now_ms())?;
     if parameters.query.until_ms == i64::MAX {
         parameters.query.until_ms = now_ms() + 1;
     }
     let running = Running::admit(&state, &user, activity, permit).await?;
     let work = move |client| {
-        let chart = running.read(client, &parameters, |reader| {
-            chart(reader, &parameters.fields)
-        })?;
+        let chart = chart(running.reader(client, &parameters), &parameters.fields)?;
         Ok(Json(chart).into_response())
     };
     blocking::spawn(&state, user.0, Box::new(work))?.await
