@@ -50,14 +50,12 @@ impl<'a> Item<'a> {
         let mut headers = record.kafka.iter().flat_map(|kafka| &kafka.headers);
         let has_guid = headers.any(|header| Decoder::is_guid_header(&bytes_of(&header.key)));
         let key = record.kafka.as_mut().and_then(|kafka| kafka.key.as_mut());
-        let name = record
-            .mqtt
-            .as_ref()
-            .map(|message| message.topic.clone().into_bytes());
+        let name = match &record.mqtt {
+            Some(message) => message.topic.clone().into_bytes(),
+            None => key.as_deref().map(bytes_of).unwrap_or_default(),
+        };
         Self {
-            name: name
-                .or_else(|| key.as_deref().map(bytes_of))
-                .unwrap_or_default(),
+            name,
             time_ms: record.timestamp_ms,
             has_guid,
             key,
@@ -67,11 +65,13 @@ impl<'a> Item<'a> {
     }
 
     fn may_decode(&self) -> bool {
-        let may_decode = |name, view: &Option<&mut BytesView>| {
-            view.as_deref()
-                .is_some_and(|view| Decoder::may_decode(name, &start_of(view)))
-        };
-        self.has_guid || may_decode(&self.name, &self.value) || may_decode(&[], &self.key)
+        let key = self.key.as_deref();
+        self.may_decode_value() || key.is_some_and(|key| Decoder::may_decode(&[], &start_of(key)))
+    }
+
+    fn may_decode_value(&self) -> bool {
+        let value = self.value.as_deref();
+        self.has_guid || value.is_some_and(|view| Decoder::may_decode(&self.name, &start_of(view)))
     }
 }
 
@@ -87,14 +87,10 @@ pub(super) async fn respond(
     if !body.items().iter().any(Item::may_decode) {
         return Ok(Json(body).into_response());
     }
+    let shown_bytes = if is_full { usize::MAX } else { SHOWN_BYTES };
     let work = move |client| {
-        decode_all(
-            body.items(),
-            Decoder::new(topic.as_deref()),
-            ClientLookup(client),
-            if is_full { usize::MAX } else { SHOWN_BYTES },
-            &mut read_whole,
-        );
+        let (decoder, lookup) = (Decoder::new(topic.as_deref()), ClientLookup(client));
+        decode_all(body.items(), decoder, lookup, shown_bytes, &mut read_whole);
         Json(body).into_response()
     };
     Ok(blocking::spawn(state, who, Box::new(work))?.await)
@@ -116,14 +112,12 @@ fn decode_all(
     items.retain(Item::may_decode);
     items.sort_by_key(|item| std::cmp::Reverse((item.time_ms, item.place)));
     for item in items {
+        let may_decode_value = item.may_decode_value();
         if let Some(key) = item.key.filter(|key| !key.is_truncated) {
             let decoded = attempt(&mut || decoder.key(&mut lookup, &bytes_of(key)));
             show(key, decoded, SHOWN_BYTES);
         }
-        let Some(view) = item
-            .value
-            .filter(|view| item.has_guid || Decoder::may_decode(&item.name, &start_of(view)))
-        else {
+        let Some(view) = item.value.filter(|_| may_decode_value) else {
             continue;
         };
         let whole = view.is_truncated.then(|| read_whole(item.place)).flatten();
@@ -167,20 +161,17 @@ fn show(view: &mut BytesView, decoded: Decoded, shown_bytes: usize) {
 }
 
 fn bytes_of(view: &BytesView) -> Vec<u8> {
-    let binary = || {
-        BASE64_STANDARD
-            .decode(view.base64.as_deref().unwrap_or_default())
-            .unwrap_or_default()
-    };
-    view.text.clone().map_or_else(binary, String::into_bytes)
+    match (&view.text, &view.base64) {
+        (Some(text), _) => text.clone().into_bytes(),
+        (None, Some(base64)) => BASE64_STANDARD.decode(base64).unwrap_or_default(),
+        (None, None) => Vec::new(),
+    }
 }
 
 /// Enough of `view` to hold a schema id, whose first byte is no text.
 fn start_of(view: &BytesView) -> Vec<u8> {
-    let start = view
-        .base64
-        .as_deref()
-        .map_or("", |text| &text[..text.len().min(8)]);
+    let base64 = view.base64.as_deref().unwrap_or_default();
+    let start = &base64[..base64.len().min(8)];
     BASE64_STANDARD.decode(start).unwrap_or_default()
 }
 
@@ -211,11 +202,9 @@ pub(super) fn search(
             has_guid: false,
             value,
         };
-        let both = [
-            decoder.key(&mut schemas, name),
-            decoder.value(&mut schemas, message),
-        ];
-        both.into_iter().any(|decoded| match decoded {
+        let key = decoder.key(&mut schemas, name);
+        let value = decoder.value(&mut schemas, message);
+        [key, value].into_iter().any(|decoded| match decoded {
             Ok(Decoded::Json { text: json, .. }) => json.contains(&text),
             Ok(Decoded::Plain | Decoded::Failed(_)) => false,
             Err(why) => fail(why),
@@ -242,35 +231,24 @@ impl Document {
         who: &Identity,
         what: &'static str,
     ) -> Result<Bytes, ApiError> {
-        let work = move |client| {
-            let encoder = Encoder::new(
-                &mut ClientLookup(client),
-                &self.subject,
-                self.version,
-                self.message.as_deref(),
-            );
-            let encoded = encoder.and_then(|encoder| {
-                if json_memory(self.json.get()) > RECORD_MEMORY_MAX {
-                    return Err(LookupError::Unusable("it has too many values".to_owned()));
-                }
-                encoder
-                    .encode(self.json.get().as_bytes())
-                    .map_err(LookupError::Unusable)
-            });
-            encoded.map(Bytes::from).map_err(|error| {
-                let status = match error {
-                    LookupError::Unusable(_) => StatusCode::BAD_REQUEST,
-                    LookupError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
-                };
-                ApiError::new(
-                    status,
-                    format!(
-                        "The {what} cannot be encoded: {}.",
-                        error.to_string().trim_end_matches('.')
-                    ),
-                )
-            })
-        };
-        blocking::spawn(state, who.clone(), Box::new(work))?.await
+        let work = move |client| self.encode_with(&mut ClientLookup(client));
+        let encoded = blocking::spawn(state, who.clone(), Box::new(work))?.await;
+        encoded.map(Bytes::from).map_err(|error| {
+            let (status, why) = match &error {
+                LookupError::Unusable(why) => (StatusCode::BAD_REQUEST, why),
+                LookupError::Unavailable(why) => (StatusCode::SERVICE_UNAVAILABLE, why),
+            };
+            let why = why.trim_end_matches('.');
+            ApiError::new(status, format!("The {what} cannot be encoded: {why}."))
+        })
+    }
+
+    fn encode_with(&self, lookup: &mut ClientLookup) -> Result<Vec<u8>, LookupError> {
+        let encoder = Encoder::new(lookup, &self.subject, self.version, self.message.as_deref())?;
+        if json_memory(self.json.get()) > RECORD_MEMORY_MAX {
+            return Err(LookupError::Unusable("it has too many values".to_owned()));
+        }
+        let json = self.json.get().as_bytes();
+        encoder.encode(json).map_err(LookupError::Unusable)
     }
 }

@@ -4,6 +4,7 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Extension, State};
 use axum::http::request::Parts;
+use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
@@ -31,17 +32,18 @@ const ROOTS: [&str; 7] = [
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 pub(crate) fn routes() -> Router<AppState> {
-    let paths = ROOTS
-        .iter()
-        .flat_map(|root| ["", "/", "/{*rest}"].map(|rest| format!("/{root}{rest}")));
-    paths.fold(Router::new(), |router, path| router.route(&path, any(call)))
+    let mut router = Router::new();
+    for root in ROOTS {
+        for rest in ["", "/", "/{*rest}"] {
+            router = router.route(&format!("/{root}{rest}"), any(call));
+        }
+    }
+    router
 }
 
 /// Whether `path` is one of the registry.
 pub(crate) fn serves(path: &str) -> bool {
-    path.split('/')
-        .nth(1)
-        .is_some_and(|first| ROOTS.contains(&first))
+    ROOTS.contains(&path.split('/').nth(1).unwrap_or_default())
 }
 
 /// Whether the body has a type that registry clients send. An HTML form can send none of them.
@@ -57,10 +59,8 @@ pub(crate) fn accepts(headers: &HeaderMap) -> bool {
 
 /// `error` in the format of the registry's own.
 pub(crate) fn error_response(error: &ApiError) -> Response {
-    respond(
-        error.status(),
-        error_body(error.status().as_u16(), error.message()).into(),
-    )
+    let body = error_body(error.status().as_u16(), error.message());
+    respond(error.status(), body.into())
 }
 
 async fn call(
@@ -70,10 +70,7 @@ async fn call(
     parts: Parts,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let target = parts
-        .uri
-        .path_and_query()
-        .map_or("", |target| target.as_str());
+    let target = parts.uri.path_and_query().map_or("", PathAndQuery::as_str);
     let request = Request {
         who,
         allows: match crate::mode::effective(&state.config, &client, &parts.headers) {
@@ -83,16 +80,13 @@ async fn call(
         },
         call: CallRegistry {
             method: parts.method.to_string(),
-            target: target.strip_prefix(PREFIX).unwrap_or(target).to_owned(),
+            target: target.trim_prefix(PREFIX).to_owned(),
             body,
             is_forwarded: false,
         },
     };
-    let response = state
-        .engine
-        .call(|engine| engine.registry.call(request))
-        .await?
-        .ok_or_else(stopped)?;
+    let call = state.engine.call(|engine| engine.registry.call(request));
+    let response = call.await?.ok_or_else(stopped)?;
     let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     Ok(respond(status, response.body))
 }
