@@ -1,10 +1,9 @@
 //! Parsing of positions in a partition: `start`, `end`, `OFFSET`, `-COUNT` or `@TIME`, and of the
 //! start of an MQTT replay.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 pub use highwater_client::admin::reset::StartPosition;
 use highwater_client::kafka::OffsetSpec;
+pub use highwater_client::units::time::now_ms;
 use highwater_client::units::time::{BOUND_SYNTAX, bound, parse_time};
 use highwater_real_runtime::time;
 
@@ -69,15 +68,6 @@ pub fn since(text: &str) -> Result<StartPosition, String> {
 /// A message that describes the accepted syntax.
 pub fn until(text: &str) -> Result<i64, String> {
     bound(text, now_ms()).ok_or_else(|| format!("expected {BOUND_SYNTAX}"))
-}
-
-/// The wall-clock time, in milliseconds since 1970.
-#[must_use]
-pub fn now_ms() -> i64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

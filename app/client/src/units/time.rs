@@ -13,6 +13,12 @@ const MS_DIGITS_MIN: usize = 10;
 pub const BOUND_SYNTAX: &str = "an age such as 15m (s, m, h, d), a time such as 2026-11-30T10:00 (UTC) or \
     2026-11-30T12:00+02:00, or milliseconds since 1970 (at least 12 digits)";
 
+/// The wall-clock time, in milliseconds since 1970.
+#[must_use]
+pub fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
 /// Parses the start or the end of a range into milliseconds since 1970: see [`BOUND_SYNTAX`].
 #[must_use]
 pub fn bound(text: &str, now_ms: i64) -> Option<i64> {

@@ -1,7 +1,7 @@
 //! `/api/history/`: the messages of a range of time, as a download and as a chart.
 
 use std::io::{self, Write};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Extension, RawQuery, State};
@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use highwater_client::kafka::Client;
-use highwater_client::units::time::{BOUND_SYNTAX, bound};
+use highwater_client::units::time::{BOUND_SYNTAX, bound, now_ms};
 use highwater_history::{
     Export, HistoryError, HistoryQuery, HistorySource, Reader, Refusal, RowFormat, chart,
 };
@@ -280,12 +280,6 @@ async fn points(
         Ok(Json(chart).into_response())
     };
     blocking::spawn(&state, user.0, Box::new(work))?.await
-}
-
-fn now_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| since.as_millis() as i64)
 }
 
 fn invalid(why: impl Into<String>) -> ApiError {

@@ -1,9 +1,8 @@
 //! Input of `produce`: each line of standard input is one record.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use bytes::Bytes;
 use clap::ValueEnum;
+use highwater_client::units::time::now_ms;
 use highwater_protocol_kafka::batch::{WireHeader, WireRecord};
 use highwater_record::partition_for_key;
 
@@ -104,11 +103,4 @@ impl Format {
         line.truncate(at);
         Ok(WireRecord::new(now_ms(), Some(line), Some(value)))
     }
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
