@@ -110,9 +110,8 @@ struct LazyLookup {
 impl LazyLookup {
     fn connected(&mut self) -> Result<&mut ClientLookup, String> {
         if self.connected.is_none() {
-            self.connected = Some(ClientLookup(
-                (self.connect)().map_err(|failure| failure.message)?,
-            ));
+            let client = (self.connect)().map_err(|failure| failure.message)?;
+            self.connected = Some(ClientLookup(client));
         }
         Ok(self.connected.as_mut().expect("it was just set"))
     }
@@ -120,9 +119,8 @@ impl LazyLookup {
 
 impl Lookup for LazyLookup {
     fn get(&mut self, path: &str) -> Result<Vec<u8>, LookupError> {
-        self.connected()
-            .map_err(LookupError::Unavailable)?
-            .get(path)
+        let lookup = self.connected().map_err(LookupError::Unavailable)?;
+        lookup.get(path)
     }
 
     /// Without a Kafka listener, Sparkplug is still decoded, with the birth messages that arrive.

@@ -123,12 +123,12 @@ pub(super) fn run(command: SchemaCommand) -> Result<(), Failure> {
 /// The JSON of a successful response.
 fn call(client: &mut Client, method: &str, target: &str, body: &Value) -> Result<Value, Failure> {
     let (status, body) = client.call_registry(method, target, body.to_string().into_bytes())?;
+    if status == 200 {
+        let invalid =
+            |error| Failure::failed(format!("the registry's response is invalid: {error}"));
+        return serde_json::from_slice(&body).map_err(invalid);
+    }
     let code = match status {
-        200 => {
-            return serde_json::from_slice(&body).map_err(|error| {
-                Failure::failed(format!("the registry's response is invalid: {error}"))
-            });
-        }
         403 => exit::NOT_AUTHORISED,
         _ => exit::FAILED,
     };
@@ -144,56 +144,51 @@ fn get(client: &mut Client, target: &str) -> Result<Value, Failure> {
 
 /// A string or a number as a table cell.
 fn cell(value: &Value) -> String {
-    value
-        .as_str()
-        .map_or_else(|| value.to_string(), str::to_owned)
+    let text = value.as_str();
+    text.map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// The fields of `object` that `header` names, as a table row.
+fn row(object: &Value, header: &[&str]) -> Vec<String> {
+    header.iter().map(|name| cell(&object[name])).collect()
+}
+
+/// Prints `object`, or the fields that `header` names.
+fn print_object(output: Output, object: &Value, header: &[&str]) -> Result<(), Failure> {
+    output::print(output, object, header, &[row(object, header)]).map_err(Failure::from)
 }
 
 fn list(subject: Option<&str>, has_deleted: bool, common: &ListArgs) -> Result<(), Failure> {
     let client = &mut common.bootstrap.connect()?;
     let (prefix, is_latest_only) = (escape(subject.unwrap_or_default()), subject.is_none());
+    let deleted = format!("deleted={has_deleted}");
     if subject.is_some() {
-        get(
-            client,
-            &format!("/subjects/{prefix}/versions?deleted={has_deleted}"),
-        )?;
+        get(client, &format!("/subjects/{prefix}/versions?{deleted}"))?;
     }
-    let all = get(
-        client,
-        &format!(
-            "/schemas?subjectPrefix={prefix}&latestOnly={is_latest_only}&deleted={has_deleted}"
-        ),
-    )?;
-    let all = all.as_array().into_iter().flatten();
-    let all = Vec::from_iter(
-        all.filter(|version| subject.is_none_or(|subject| version["subject"] == subject))
-            .map(|version| {
-                json!({
-                    "subject": version["subject"],
-                    "version": version["version"],
-                    "id": version["id"],
-                    "format": version["schemaType"].as_str().unwrap_or("AVRO"),
-                    "deleted": version["deleted"] == true,
-                })
-            }),
-    );
+    let target = format!("/schemas?subjectPrefix={prefix}&latestOnly={is_latest_only}&{deleted}");
     let header = &["subject", "version", "id", "format", "deleted"][..4 + usize::from(has_deleted)];
-    let rows = Vec::from_iter(
-        all.iter()
-            .map(|version| header.iter().map(|name| cell(&version[name])).collect()),
-    );
+    let mut all = Vec::new();
+    for version in get(client, &target)?.as_array().into_iter().flatten() {
+        if subject.is_none_or(|subject| version["subject"] == subject) {
+            all.push(json!({
+                "subject": version["subject"],
+                "version": version["version"],
+                "id": version["id"],
+                "format": version["schemaType"].as_str().unwrap_or("AVRO"),
+                "deleted": version["deleted"] == true,
+            }));
+        }
+    }
+    let rows = Vec::from_iter(all.iter().map(|version| row(version, header)));
     Ok(output::print(common.output, &all.into(), header, &rows)?)
 }
 
 fn show(args: &ShowArgs) -> Result<(), Failure> {
     let subject = escape(args.subject.as_deref().unwrap_or_default());
+    let (version, has_deleted) = (escape(&args.version), args.version != "latest");
     let target = match args.id {
         Some(id) => format!("/schemas/ids/{id}"),
-        None => format!(
-            "/subjects/{subject}/versions/{}?deleted={}",
-            escape(&args.version),
-            args.version != "latest"
-        ),
+        None => format!("/subjects/{subject}/versions/{version}?deleted={has_deleted}"),
     };
     let schema = get(&mut args.common.bootstrap.connect()?, &target)?;
     match args.common.output {
@@ -205,66 +200,40 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
 
 fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     let (subject, client) = (&args.subject, &mut args.common.bootstrap.connect()?);
+    let mut target = format!("/subjects/{}", escape(subject));
+    let mut which = "all versions".to_owned();
+    if let Some(version) = &args.version {
+        target = format!("{target}/versions/{}", escape(version));
+        which = format!("version {version}");
+    }
+    let mut state = "soft-deleted";
     if args.permanent {
-        let which = args
-            .version
-            .as_ref()
-            .map_or("all versions".to_owned(), |version| {
-                format!("version {version}")
-            });
         let plan = format!(
             "{which} of subject {subject:?} permanently, so that their records can no longer be decoded"
         );
         confirm(args.yes, "delete", &plan, "nothing was deleted")?;
+        state = "deleted permanently";
     }
-    let version = args.version.as_ref().map_or(String::new(), |version| {
-        format!("/versions/{}", escape(version))
-    });
-    let deleted = call(
-        client,
-        "DELETE",
-        &format!(
-            "/subjects/{}{version}?permanent={}",
-            escape(subject),
-            args.permanent
-        ),
-        &Value::Null,
-    )?;
+    let target = format!("{target}?permanent={}", args.permanent);
+    let deleted = call(client, "DELETE", &target, &Value::Null)?;
     let versions = deleted.as_array().cloned().unwrap_or_else(|| vec![deleted]);
-    let state = if args.permanent {
-        "deleted permanently"
-    } else {
-        "soft-deleted"
-    };
-    let rows = Vec::from_iter(
-        versions
-            .iter()
-            .map(|version| vec![subject.clone(), cell(version), state.to_owned()]),
-    );
+    let row = |version| vec![subject.clone(), cell(version), state.to_owned()];
+    let rows = Vec::from_iter(versions.iter().map(row));
     let json = json!({"subject": subject, "versions": versions, "permanent": args.permanent});
-    Ok(output::print(
-        args.common.output,
-        &json,
-        &["subject", "version", "state"],
-        &rows,
-    )?)
+    let header = ["subject", "version", "state"];
+    Ok(output::print(args.common.output, &json, &header, &rows)?)
 }
 
 fn config(args: &ConfigArgs) -> Result<(), Failure> {
-    let (client, subject) = (
-        &mut args.common.bootstrap.connect()?,
-        escape(args.subject.as_deref().unwrap_or_default()),
-    );
+    let client = &mut args.common.bootstrap.connect()?;
+    let subject = escape(args.subject.as_deref().unwrap_or_default());
     let mut changes = [
         ("config", "compatibility", &args.compatibility),
         ("mode", "mode", &args.mode),
     ];
     // The level cannot change in the mode READONLY.
-    if !args
-        .mode
-        .as_ref()
-        .is_some_and(|mode| mode.eq_ignore_ascii_case("READONLY"))
-    {
+    let new_mode = args.mode.as_deref().unwrap_or_default();
+    if !new_mode.eq_ignore_ascii_case("READONLY") {
         changes.reverse();
     }
     for (path, field, value) in changes {
@@ -276,15 +245,8 @@ fn config(args: &ConfigArgs) -> Result<(), Failure> {
         }
     }
     let level =
-        get(client, &format!("/config/{subject}?defaultToGlobal=true"))?["compatibilityLevel"]
-            .take();
-    let mode = get(client, &format!("/mode/{subject}?defaultToGlobal=true"))?["mode"].take();
-    let row = vec![cell(&level), cell(&mode)];
+        &get(client, &format!("/config/{subject}?defaultToGlobal=true"))?["compatibilityLevel"];
+    let mode = &get(client, &format!("/mode/{subject}?defaultToGlobal=true"))?["mode"];
     let json = json!({"subject": args.subject, "compatibility": level, "mode": mode});
-    Ok(output::print(
-        args.common.output,
-        &json,
-        &["compatibility", "mode"],
-        &[row],
-    )?)
+    print_object(args.common.output, &json, &["compatibility", "mode"])
 }

@@ -1,6 +1,7 @@
 //! `--schema` and `--key-schema` of `produce`: keys and values from JSON, by registered schemas.
 
 use std::collections::BTreeMap;
+use std::iter::zip;
 
 use bytes::Bytes;
 use clap::Args;
@@ -31,58 +32,46 @@ pub(super) struct SchemaArgs {
 
 /// The encoders of the key and of the value.
 #[derive(Default)]
-pub(super) struct Encoders([Option<Encoder>; 2]);
+pub(super) struct Encoders {
+    key: Option<Encoder>,
+    value: Option<Encoder>,
+}
 
 /// The JSON of the key and of the value, as far as they are to be encoded and are not null.
 type Documents = [Option<Bytes>; 2];
-
-const NAMES: [&str; 2] = ["key", "value"];
 
 impl SchemaArgs {
     pub(super) fn encoders(&self, client: &Client) -> Result<Encoders, Failure> {
         let mut lookup = ClientLookup(client.sibling());
         let mut encoder = |subject: &Option<String>, version, message| {
-            let encoder = subject
-                .as_deref()
-                .map(|subject| Encoder::new(&mut lookup, subject, version, message));
-            encoder
-                .transpose()
-                .map_err(|error| Failure::failed(format!("cannot get the schema: {error}")))
+            let encoder = Encoder::new(&mut lookup, subject.as_ref()?, version, message);
+            Some(encoder.map_err(|why| Failure::failed(format!("cannot get the schema: {why}"))))
         };
-        Ok(Encoders([
-            encoder(&self.key_schema, None, None)?,
-            encoder(
-                &self.schema,
-                self.schema_version,
-                self.schema_message.as_deref(),
-            )?,
-        ]))
+        let message = self.schema_message.as_deref();
+        Ok(Encoders {
+            key: encoder(&self.key_schema, None, None).transpose()?,
+            value: encoder(&self.schema, self.schema_version, message).transpose()?,
+        })
     }
 }
 
 impl Encoders {
     /// Takes the documents out of a jsonl `line`, in which they are JSON and not strings. Returns the rest.
     pub(super) fn split(&self, line: Bytes) -> (Bytes, Documents) {
-        let fields = self
-            .0
-            .iter()
-            .any(Option::is_some)
-            .then(|| serde_json::from_slice(&line).ok());
-        let Some(mut fields): Option<BTreeMap<String, &RawValue>> = fields.flatten() else {
+        if self.key.is_none() && self.value.is_none() {
+            return (line, Documents::default());
+        }
+        let Ok(mut fields) = serde_json::from_slice::<BTreeMap<String, &RawValue>>(&line) else {
             return (line, Documents::default());
         };
-        let documents = std::array::from_fn(|index| {
-            self.0[index].as_ref()?;
-            fields.remove(&format!("{}_schema_id", NAMES[index]));
-            let json = fields.remove(NAMES[index])?.get();
+        let documents = self.named().map(|(name, encoder)| {
+            encoder?;
+            fields.remove(&format!("{name}_schema_id"));
+            let json = fields.remove(name)?.get();
             (json != "null").then(|| line.slice_ref(json.as_bytes()))
         });
-        (
-            serde_json::to_vec(&fields)
-                .expect("its keys are strings")
-                .into(),
-            documents,
-        )
+        let rest = serde_json::to_vec(&fields).expect("its keys are strings");
+        (rest.into(), documents)
     }
 
     /// Puts `documents` into `record`, and encodes its key and its value.
@@ -91,25 +80,23 @@ impl Encoders {
         record: &mut WireRecord,
         documents: Documents,
     ) -> Result<(), String> {
-        for (index, (bytes, document)) in [&mut record.key, &mut record.value]
-            .into_iter()
-            .zip(documents)
-            .enumerate()
-        {
-            if let Some((encoder, json)) = self.0[index]
-                .as_ref()
-                .and_then(|encoder| Some((encoder, bytes.take().or(document)?)))
+        let parts = zip([&mut record.key, &mut record.value], documents);
+        for ((name, encoder), (bytes, document)) in zip(self.named(), parts) {
+            if let Some(encoder) = encoder
+                && let Some(json) = bytes.take().or(document)
             {
-                let encoded = encoder
-                    .encode(&json)
-                    .map_err(|why| format!("the {} cannot be encoded: {why}", NAMES[index]));
-                *bytes = Some(encoded?.into());
+                let failed = |why| format!("the {name} cannot be encoded: {why}");
+                *bytes = Some(encoder.encode(&json).map_err(failed)?.into());
             }
         }
         Ok(())
     }
 
     pub(super) fn encodes_values(&self) -> bool {
-        self.0[1].is_some()
+        self.value.is_some()
+    }
+
+    fn named(&self) -> [(&str, Option<&Encoder>); 2] {
+        [("key", self.key.as_ref()), ("value", self.value.as_ref())]
     }
 }

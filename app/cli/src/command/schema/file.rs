@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::super::failure::Failure;
 use super::super::{ListArgs, output};
-use super::{call, cell};
+use super::{call, cell, print_object};
 
 /// A schema for a subject.
 #[derive(Args)]
@@ -60,55 +60,27 @@ impl SchemaFile {
         call(client, "POST", &format!("{path}/versions"), &body)?;
         let found = call(client, "POST", &path, &body)?;
         let json = json!({"subject": self.subject, "version": found["version"], "id": found["id"]});
-        let header = ["subject", "version", "id"];
-        Ok(output::print(
-            self.common.output,
-            &json,
-            &header,
-            &[header.map(|name| cell(&json[name])).into()],
-        )?)
+        print_object(self.common.output, &json, &["subject", "version", "id"])
     }
 
     pub(super) fn check(&self) -> Result<(), Failure> {
-        let target = format!(
-            "/compatibility/subjects/{}/versions?verbose=true",
-            escape(&self.subject)
-        );
-        let body = self.body()?;
-        let result = call(
-            &mut self.common.bootstrap.connect()?,
-            "POST",
-            &target,
-            &body,
-        )?;
+        let (body, client) = (self.body()?, &mut self.common.bootstrap.connect()?);
+        let subject = escape(&self.subject);
+        let target = format!("/compatibility/subjects/{subject}/versions?verbose=true");
+        let result = call(client, "POST", &target, &body)?;
+        let header = ["subject", "compatible"];
         let row = vec![self.subject.clone(), cell(&result["is_compatible"])];
-        output::print(
-            self.common.output,
-            &result,
-            &["subject", "compatible"],
-            &[row],
-        )?;
-        let problems = Vec::from_iter(
-            result["messages"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .map(cell),
-        );
-        if problems.is_empty() {
-            Ok(())
-        } else {
-            Err(Failure::failed(problems.join("\n")))
-        }
+        output::print(self.common.output, &result, &header, &[row])?;
+        let problems = result["messages"].as_array().into_iter().flatten();
+        let problems = Vec::from_iter(problems.map(cell));
+        problems
+            .is_empty()
+            .ok_or_else(|| Failure::failed(problems.join("\n")))
     }
 
     fn body(&self) -> Result<Value, Failure> {
-        let extension = self
-            .file
-            .extension()
-            .unwrap_or_default()
-            .to_ascii_lowercase();
-        let format = match (self.format, extension.to_str()) {
+        let extension = self.file.extension().unwrap_or_default();
+        let format = match (self.format, extension.to_ascii_lowercase().to_str()) {
             (Some(FormatArg::Avro), _) | (None, Some("avsc")) => Format::Avro,
             (Some(FormatArg::Protobuf), _) | (None, Some("proto")) => Format::Protobuf,
             (Some(FormatArg::Json), _) | (None, Some("json")) => Format::Json,
@@ -118,14 +90,10 @@ impl SchemaFile {
                 ));
             }
         };
-        let unreadable = |error: io::Error| {
-            Failure::failed(format!(
-                "cannot read {}: {}",
-                self.file.display(),
-                highwater_client::login::reason(&error)
-            ))
-        };
-        let text = read(&self.file).map_err(unreadable)?;
+        let text = read(&self.file).map_err(|error| {
+            let reason = highwater_client::login::reason(&error);
+            Failure::failed(format!("cannot read {}: {reason}", self.file.display()))
+        })?;
         Ok(json!(Definition {
             format,
             references: self.references.clone(),
@@ -143,11 +111,9 @@ fn read(path: &Path) -> io::Result<String> {
         Box::new(std::fs::File::open(path)?)
     };
     if input.take(limit as u64 + 1).read_to_end(&mut bytes)? > limit {
-        return Err(io::Error::other(format!(
-            "a schema has at most {SCHEMA_BYTES_MAX} bytes"
-        )));
+        let why = format!("a schema has at most {SCHEMA_BYTES_MAX} bytes");
+        return Err(io::Error::other(why));
     }
-    Ok(highwater_text::decode(&bytes, &[])
-        .map_err(io::Error::other)?
-        .into_owned())
+    let text = highwater_text::decode(&bytes, &[]).map_err(io::Error::other)?;
+    Ok(text.into_owned())
 }
