@@ -108,32 +108,25 @@ impl History {
         query: &HistoryQuery,
     ) -> Result<Vec<HistoryRange>, BrowseError> {
         if self.broker.lease_expired() {
-            return Err(BrowseError::Unavailable(
-                "this broker has no contact with the controller".to_owned(),
-            ));
+            let why = "this broker has no contact with the controller";
+            return Err(BrowseError::Unavailable(why.to_owned()));
         }
         let (selection, times) = self.select(who, query)?;
         let router = &Router::shared(Arc::clone(&self.broker));
+        let target = match times.start {
+            ..=0 => SeekTarget::Offset(Offset::ZERO),
+            since_ms => SeekTarget::Time(since_ms),
+        };
         let look_up = async |partition: TopicIdPartition| {
             let end = router.committed_end(partition).await?;
             let seek = SeekQuery {
                 topic: partition.topic,
-                partitions: vec![(
-                    partition.partition,
-                    match times.start {
-                        ..=0 => SeekTarget::Offset(Offset::ZERO),
-                        since_ms => SeekTarget::Time(since_ms),
-                    },
-                )],
+                partitions: vec![(partition.partition, target)],
                 is_backward: false,
                 wait_ms: 0,
             };
-            let from = router
-                .call_leader(partition, seek, RESPONSE_TIMEOUT)
-                .await
-                .ok()?
-                .pop()??
-                .offset;
+            let found = router.call_leader(partition, seek, RESPONSE_TIMEOUT).await;
+            let from = found.ok()?.pop()??.offset;
             Some(HistoryRange {
                 partition,
                 from,
@@ -142,9 +135,8 @@ impl History {
             })
         };
         let lookups = stream::iter(selection.partitions()).map(async |partition| {
-            look_up(partition)
-                .await
-                .ok_or_else(|| self.unavailable(who, partition))
+            let range = look_up(partition).await;
+            range.ok_or_else(|| self.unavailable(who, partition))
         });
         let mut ranges: Vec<_> = lookups.buffered(CONCURRENT_LOOKUPS).try_collect().await?;
         ranges.retain(|range| range.from < range.end);
@@ -158,23 +150,19 @@ impl History {
         request: &ReadHistory,
     ) -> Result<HistoryReply, BrowseError> {
         let (selection, times) = self.select(who, &request.query)?;
-        let (broker, HistoryRange { partition, .. }) = (&self.broker, request.range);
+        let (broker, partition) = (&self.broker, request.range.partition);
         let leader = broker
             .metadata()
             .state()
             .partition_by_id(partition)
             .map(|state| state.leader);
-        match leader.filter(|_| selection.has(partition)) {
-            None => {
-                return Err(BrowseError::NotFound(
-                    "A topic was deleted while it was read.".to_owned(),
-                ));
-            }
-            Some(None) => return Err(self.unavailable(who, partition)),
-            Some(Some(leader)) if leader != broker.metadata().broker() => {
-                return Ok(HistoryReply::Leader(leader));
-            }
-            Some(Some(_)) => {}
+        let Some(leader) = leader.filter(|_| selection.partitions().contains(&partition)) else {
+            let why = "A topic was deleted while it was read.";
+            return Err(BrowseError::NotFound(why.to_owned()));
+        };
+        let leader = leader.ok_or_else(|| self.unavailable(who, partition))?;
+        if leader != broker.metadata().broker() {
+            return Ok(HistoryReply::Leader(leader));
         }
         let quotas = (broker.runtime(), &*self.quotas);
         let mut throttle = match await_quota(quotas, QuotaKey::ConsumerByteRate, who).await {
@@ -236,19 +224,13 @@ impl History {
                 BrowseError::Invalid(format!("Give at most {KEYS_MAX} keys.")),
             ),
             HistorySource::Kafka { topic: name, keys } => {
-                authorize(
-                    &self.security,
-                    who,
-                    Operation::Read,
-                    (ResourceType::Topic, name),
-                )?;
+                let resource = (ResourceType::Topic, &**name);
+                authorize(&self.security, who, Operation::Read, resource)?;
                 let topic = find_topic(&self.broker.metadata().state(), name)?;
                 let partitions = (0..topic.partitions.len() as u32)
                     .map(|index| TopicIdPartition::new(topic.id, index));
-                Ok((
-                    Selection::Kafka(partitions.collect(), keys),
-                    query.since_ms..query.until_ms,
-                ))
+                let selection = Selection::Kafka(partitions.collect(), keys);
+                Ok((selection, query.since_ms..query.until_ms))
             }
         }
     }
@@ -261,11 +243,8 @@ impl History {
         range: HistoryRange,
     ) -> Result<Offset, ReadFailure> {
         let (broker, partition) = (&self.broker, range.partition);
-        let replica = broker
-            .catalog()
-            .with_key(partition)
-            .cloned()
-            .ok_or(ReadFailure::Unavailable)?;
+        let replica = broker.catalog().with_key(partition).cloned();
+        let replica = replica.ok_or(ReadFailure::Unavailable)?;
         let (router, runtime) = (Router::shared(Arc::clone(broker)), broker.runtime());
         let deadline = runtime.mono() + PAGE_TIME_MAX;
         // The offsets that may be in the range of time.
@@ -279,9 +258,7 @@ impl History {
                     next_in_time(broker, &replica, run.start..range.end, page.times.clone()).await;
                 continue;
             }
-            let next = selection
-                .read(&router, (partition, run.clone()), page)
-                .await?;
+            let next = selection.read(&router, partition, &run, page).await?;
             // A new leader may not serve the whole range yet.
             if next <= run.start {
                 return Err(ReadFailure::Unavailable);
@@ -297,15 +274,13 @@ impl History {
         let (state, authorizer) = (self.broker.metadata().state(), self.security.authorizer());
         let name = state.topic_by_id(partition.topic).map(|topic| &*topic.name);
         let sees = |name: &&str| {
-            authorizer
-                .authorize(who, Operation::Describe, ResourceType::Topic, name)
-                .is_allowed()
+            let decision =
+                authorizer.authorize(who, Operation::Describe, ResourceType::Topic, name);
+            decision.is_allowed()
         };
         let name = name.filter(sees).unwrap_or("a topic");
-        BrowseError::Unavailable(format!(
-            "partition {} of {name} is not available",
-            partition.partition
-        ))
+        let index = partition.partition;
+        BrowseError::Unavailable(format!("partition {index} of {name} is not available"))
     }
 }
 
@@ -317,33 +292,26 @@ impl Selection<'_> {
         }
     }
 
-    fn has(&self, partition: TopicIdPartition) -> bool {
-        self.partitions().contains(&partition)
-    }
-
     /// Adds the records of the first part of `offsets` to `page`. Returns the offset at which to continue.
     async fn read(
         &self,
         router: &Router,
-        (partition, offsets): (TopicIdPartition, Range<Offset>),
+        partition: TopicIdPartition,
+        offsets: &Range<Offset>,
         page: &mut Page,
     ) -> Result<Offset, ReadFailure> {
         let keys = match self {
             Self::Mqtt(messages) => {
-                return messages
-                    .read(router, (partition, offsets), &mut |entry| page.add(entry))
-                    .await;
+                let visit = &mut |entry: HistoryEntry<'_>| page.add(entry);
+                return messages.read(router, partition, offsets, visit).await;
             }
             Self::Kafka(_, keys) => keys,
         };
-        let records = router
-            .read(partition, offsets.start, READ_BYTES, Duration::ZERO)
-            .await?;
+        let read = router.read(partition, offsets.start, READ_BYTES, Duration::ZERO);
+        let records = read.await?;
         let mut builder = HeadersBuilder::default();
-        for frame in records
-            .frames()
-            .take_while(|frame| frame.offset < offsets.end)
-        {
+        let frames = records.frames();
+        for frame in frames.take_while(|frame| frame.offset < offsets.end) {
             if !keys.is_empty() && !keys.iter().any(|key| frame.key == Some(key)) {
                 continue;
             }

@@ -40,28 +40,22 @@ impl MqttFrontend {
         filters: &'a [String],
     ) -> Result<StoredMessages<'a>, BrowseError> {
         if !(1..=FILTERS_MAX).contains(&filters.len()) {
-            return Err(BrowseError::Invalid(format!(
-                "Give 1 to {FILTERS_MAX} filters."
-            )));
+            let why = format!("Give 1 to {FILTERS_MAX} filters.");
+            return Err(BrowseError::Invalid(why));
         }
         self.check_may_read_history(who)?;
         let acls = AclCache::new(&self.ctx);
         for filter in filters {
             let is_text =
                 filter.len() <= u16::MAX.into() && topic::as_string(filter.as_bytes()).is_some();
-            if !is_text
-                || !topic::is_valid_filter(filter)
-                || topic::is_shared(filter)
-                || is_replay(filter)
-            {
+            let is_plain = !topic::is_shared(filter) && !is_replay(filter);
+            if !is_text || !topic::is_valid_filter(filter) || !is_plain {
                 let why = "A filter is not empty, has + only as a whole level and # only as the last one, and \
                            begins with neither $share nor $replay.";
                 return Err(BrowseError::Invalid(why.to_owned()));
             }
-            if !acls.may_subscribe(
-                (who, BROWSER_CLIENT_ID),
-                &format!("$replay/earliest/{filter}"),
-            ) {
+            let replay = format!("$replay/earliest/{filter}");
+            if !acls.may_subscribe((who, BROWSER_CLIENT_ID), &replay) {
                 return Err(BrowseError::Denied(format!(
                     "The ACLs do not allow {} to subscribe to all of {filter}. Narrow the filter, or ask an \
                      operator for this right.",
@@ -83,14 +77,14 @@ impl StoredMessages<'_> {
     #[must_use]
     pub fn partitions(&self) -> Vec<TopicIdPartition> {
         let state = self.frontend.ctx.broker.metadata().state();
-        let topics = state
-            .mapped_topics()
-            .into_iter()
-            .filter(|(_, history)| filtered::may_match(history, &self.filters));
-        let partitions = topics.flat_map(|(topic, _)| {
-            (0..topic.partitions.len() as u32).map(|index| TopicIdPartition::new(topic.id, index))
-        });
-        partitions.collect()
+        let mut partitions = Vec::new();
+        for (topic, history) in state.mapped_topics() {
+            if filtered::may_match(&history, &self.filters) {
+                let indexes = 0..topic.partitions.len() as u32;
+                partitions.extend(indexes.map(|index| TopicIdPartition::new(topic.id, index)));
+            }
+        }
+        partitions
     }
 
     /// The time before which the user gets no messages, in ms since 1970.
@@ -107,33 +101,31 @@ impl StoredMessages<'_> {
     pub fn read<'a>(
         &'a self,
         router: &'a Router,
-        (partition, offsets): (TopicIdPartition, Range<Offset>),
+        partition: TopicIdPartition,
+        offsets: &'a Range<Offset>,
         visit: &'a mut dyn FnMut(HistoryEntry<'_>) -> ControlFlow<()>,
     ) -> LocalBoxFuture<'a, Result<Offset, ReadFailure>> {
         Box::pin(async move {
             let records = filtered::read(router, partition, offsets.clone(), &self.filters).await?;
             let (broker, has_logged) = (router.broker(), Cell::new(false));
             let mut mapper = RecordMapper::new(broker, partition).with_backlog();
-            let frames = records
-                .frames()
-                .take_while(|frame| frame.offset < offsets.end);
+            let client = ((self.who, BROWSER_CLIENT_ID), &has_logged);
+            let may_receive = |name: &str| {
+                self.filters
+                    .iter()
+                    .any(|filter| topic::matches(filter, name))
+                    && self.acls.may_receive(client, name, partition.topic)
+            };
+            let frames = records.frames();
+            let frames = frames.take_while(|frame| frame.offset < offsets.end);
             let mut properties = HeadersBuilder::default();
             for (offset, message) in mapper.messages(frames) {
-                let client = ((self.who, BROWSER_CLIENT_ID), &has_logged);
-                let is_wanted = self
-                    .filters
-                    .iter()
-                    .any(|filter| topic::matches(filter, message.topic))
-                    && self
-                        .acls
-                        .may_receive(client, message.topic, partition.topic)
-                    && !has_expired(broker, &message);
-                if !is_wanted {
+                if !may_receive(message.topic) || has_expired(broker, &message) {
                     continue;
                 }
                 properties.start(&[]);
                 message.visit_user_properties(|name, value| {
-                    properties.push(&[name.as_bytes()], value.as_bytes())
+                    properties.push(&[name.as_bytes()], value.as_bytes());
                 });
                 let entry = HistoryEntry {
                     offset,
