@@ -158,7 +158,7 @@ def test_a_mirrored_record_is_not_decoded_by_the_id_of_another_registry(launcher
     record = [{"key": "plant/a", "value": b"\0\0\0\0\1\x02x"}]
     produce(source.bootstrap, "rows", record)
     produce(node.bootstrap, "own", record)
-    node.cli("link", "add", "far", "--from", source.bootstrap, "--topics", "rows")
+    node.cli("link", "add", "far", "--from", source.bootstrap, "--topics", "rows", "--yes")
     eventually(lambda: "rows" in node.cli("topic", "list").split() and node.rows("history", "--topic", "rows"), "the mirror", 120)
 
     def decoded(topic):
@@ -167,7 +167,7 @@ def test_a_mirrored_record_is_not_decoded_by_the_id_of_another_registry(launcher
             return row.get("value_error") or row["value"], len(json.load(response)["records"]), node.rows("history", "--topic", topic)[0]
 
     equal(decoded("own")[:2], ({"ours": "x"}, 1), "a local record")
-    for shown in decoded("rows"), node.rows("history", "plant/#"), node.rows("sub", "plant/#", "--since", "1h", "--until", "now", "--decode"):
+    for shown in decoded("rows"), node.rows("history", "plant/#"), node.rows("sub", "plant/#", "--since", "1h", "--until", "0s", "--decode"):
         assert "mirrors this topic" in str(shown) and "ours" not in str(shown), shown
     equal(decoded("rows")[1], 0, "the records that a search finds")
     node.register("rows-value", avro("ours"))
