@@ -81,12 +81,15 @@ export function linksPage() {
     ],
     empty: {
       icon: "links",
-      title: sites.data?.sites.length ? "No links of its own" : "No links",
+      title: "No links",
       text: apiMessage("`highwater link add --help` shows how to add one."),
     },
   });
+  // At a centre, an empty list of links would push the sites down, and deny a search's matches.
+  if (rows?.length === 0 && sites.data?.sites.length > 0)
+    return { ...page, content: [page.content[0], sitesCard(sites, true)] };
   const notices = rows?.map(problems);
-  return { ...page, content: [...page.content, notices, rows && sitesCard(sites)] };
+  return { ...page, content: [...page.content, notices, rows && sitesCard(sites, false)] };
 }
 
 function partitionsCaveat({ is_restricted, direction, state }) {

@@ -1,11 +1,12 @@
 // The sites on the page of the links: the Highwaters that push to this cluster.
 
+import { healthNotices } from "../cluster.js";
 import { h } from "../dom.js";
 import { count, duration, plural } from "../format.js";
 import { spelled } from "../names.js";
 import { figure, status } from "../ui/figure.js";
-import { sorted, table } from "../ui/table.js";
-import { card, matchesSearch, pending } from "../ui/widgets.js";
+import { paged, sorted, table } from "../ui/table.js";
+import { card, matchesSearch, noMatches, pending, searchField } from "../ui/widgets.js";
 
 /**
  * @typedef {object} Site An entry of `GET admin/sites`.
@@ -29,7 +30,6 @@ const STATES = {
   blocked: ["Blocked", "warn"],
   running: ["Running", "ok"],
 };
-const ROWS_MAX = 500;
 
 /** @param {Site} site */
 const key = ({ site, cluster_id, link }) => `${site} ${cluster_id} ${link}`;
@@ -49,7 +49,11 @@ const COLUMNS = [
     hint: "The user of the site's link",
     cell: ({ site }) => h("b.clipped", spelled(site)),
   },
-  { title: "State", cell: ({ state }) => status(...STATES[state]) },
+  {
+    title: "State",
+    hint: "Silent: no report for a minute. Blocked: its link waits for an operator at the site",
+    cell: ({ state }) => status(...STATES[state]),
+  },
   {
     title: "Last contact",
     isNumber: true,
@@ -79,19 +83,24 @@ const COLUMNS = [
 /**
  * The card for the query `source`; nothing if the cluster has no sites. Those with problems come first.
  * @param {{ data?: { sites: Site[] }, error: unknown }} source
+ * @param {boolean} hasSearch Whether the card has the page's search field.
  */
-export function sitesCard(source) {
+export function sitesCard(source, hasSearch) {
   const all = source.data?.sites;
   if (!all) return card("Sites", null, pending(source));
   if (all.length === 0) return null;
-  const found = all.filter((site) => matchesSearch(key(site)));
+  const found = all.filter((site) => matchesSearch(`${key(site)} ${site.address}`));
   /** @param {Site} site */
   const rank = ({ state }) => Object.keys(STATES).indexOf(state);
-  const rows = sorted(found, rank).slice(0, ROWS_MAX);
-  const summary = rows.length < all.length ? `${count(rows.length)} of ` : "";
-  return card(
-    "Sites",
-    h("span.summary", summary + plural(all.length, "site")),
-    table(COLUMNS, rows, key),
-  );
+  const { items, footer } = paged(sorted(found, rank));
+  const summary = found.length < all.length ? `${count(found.length)} of ` : "";
+  return [
+    healthNotices(["site_silent", "site_blocked"]),
+    card(
+      "Sites",
+      h("span.summary", summary + plural(all.length, "site")),
+      hasSearch && h("div.toolbar", searchField("Search sites")),
+      items.length > 0 ? [table(COLUMNS, items, key), footer] : noMatches("sites"),
+    ),
+  ];
 }
