@@ -50,6 +50,13 @@ def test_a_user_sees_only_the_names_that_it_may_subscribe_to(tab, brokers):
         assert brokers.api(f"mqtt/tree?path={path}", headers=basic("alice", "alice"))[1]["children"] == []
 
 
+def test_a_denied_name_offers_no_download_and_does_not_deny_its_messages(tab, brokers):
+    become(tab, brokers, "alice")
+    tab.go("/mqtt/tree", path="home/safe/code")
+    tab.sees("Not authorized", "No stored message that you may see", within=".panel")
+    assert tab.count_of("#csv, #jsonl") == 0
+
+
 def test_a_device_that_only_publishes_appears_with_its_latest_message(tab, brokers):
     tab.go("/mqtt/tree", open=["home", "garden"])
     tab.sees("office", "safe", "closed")
@@ -87,6 +94,22 @@ def test_json_is_published_with_a_schema_and_shown_decoded(tab, brokers):
     tab.go("/mqtt/tree", path="meter")
     tab.sees('Avro #1 {"z":7,"a":8}', "not decoded 00 00 00 00 01 02", "Shown as bytes: ", within=".history")
     tab.sees("2 of 2 series", "1 without a number", "At least one message is not decoded", within=".numbers")
+
+
+def test_a_denied_schema_and_an_unavailable_registry_are_named(tab, brokers):
+    (path := brokers.directory / "gauge.avsc").write_text('"int"')
+    brokers.run("topic", "create", "gauges", "-p", 1)
+    brokers.run("schema", "register", "gauges-value", path)
+    record = {"topic": "gauges", "value": {"schema": {"subject": "gauges-value", "json": 1}}}
+    assert brokers.api("records", record, basic("admin", admin_password(brokers)))[0] == 200
+    brokers.run("acl", "allow", "alice", "read,write", "topic:gauges")
+    become(tab, brokers, "alice")
+    tab.go("/topic", name="gauges", tab="messages", record="0:0")
+    tab.sees("not decoded", "The ACLs allow this user no subject", within=".panel")
+    tab.evaluate("""(original => fetch = async (url, options) => url.includes('registry/subjects')
+        ? Response.json({ message: 'no leader' }, { status: 503 }) : original(url, options))(fetch.bind(window)), 0""")
+    tab.go("/topic", name="gauges", tab="messages", publish="kafka")
+    tab.sees("Schemas cannot be listed. No leader.", within=".publish")
 
 
 def test_a_filter_has_a_chart_with_gaps_and_a_download_that_is_whole_or_fails(tab, brokers):

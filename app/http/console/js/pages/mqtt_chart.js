@@ -76,7 +76,7 @@ export function chartSection(filter) {
     chart &&
       result?.error &&
       notice("bad", "The chart is outdated. ", apiMessage(result.error.message)),
-    result && downloadButtons({ filter, ...charted }),
+    result && result.error?.status !== 403 && downloadButtons({ filter, ...charted }),
     download.error && notice("bad", apiMessage(download.error)),
   );
 }

@@ -352,7 +352,7 @@ function history(topic) {
       ? pending(result)
       : messages.length
         ? table(columns, messages, key)
-        : h("p.muted", "No stored message was found for this topic name."),
+        : h("p.muted", `No stored message${hiddenCaveat() ? " that you may see" : ""} was found.`),
     is_complete === false &&
       notice("warn", "A partition was not searched in time, so messages may be missing."),
   );
