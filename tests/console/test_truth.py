@@ -196,8 +196,12 @@ def test_counts_that_the_acls_may_reduce_are_lower_bounds(tab, brokers):
     brokers.run("topic", "create", "visible")
     brokers.run("group", "reset", "unseen", "--topic", "visible", "--to", "start")
     create_user(brokers, "guest")
-    brokers.run("acl", "allow", "guest", "describe", "topic:visible")
     become(tab, brokers, "guest")
+    for page in "/", "/topics":
+        tab.go(page)
+        tab.sees("No topics that you may see")
+    brokers.run("acl", "allow", "guest", "describe", "topic:visible")
+    tab.sees("≥ 1 topic")
     tab.go("/")
     tab.sees("Topics≥ 1", "Consumer groups–", "Log size–", "No consumer groups that you may see")
     brokers.run("acl", "allow", "guest", "describe", "cluster")

@@ -23,7 +23,7 @@ import {
   topicLink,
 } from "../ui/widgets.js";
 import { noGroups } from "./groups.js";
-import { topicChips } from "./topics.js";
+import { noTopicsTitle, topicChips } from "./topics.js";
 
 const SPANS_MS = { "1h": 3_600_000, "15m": 900_000, "5m": 300_000, "1m": 60_000 };
 const HISTORY_INTERVAL_MS = 30_000;
@@ -287,7 +287,7 @@ function busiestTopics(topics) {
         ? table(columns, top(), (topic) => topic.name)
         : emptyState({
             icon: "topics",
-            title: "No topics yet",
+            title: noTopicsTitle(),
             text: "Write a first record with either protocol.",
             commands: [
               `echo hello | highwater produce greetings${addressOption("kafka")}`,

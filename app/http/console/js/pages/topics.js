@@ -1,13 +1,13 @@
 // The list of topics.
 
-import { HELD_BACKLOG, addressOption, healthNotices, may, metadataCaveat } from "../cluster.js";
+import { HELD_BACKLOG, addressOption, healthNotices, hiddenCaveat, may, metadataCaveat } from "../cluster.js";
 import { h } from "../dom.js";
-import { bytes, count, plural, rate } from "../format.js";
+import { bytes, count, rate } from "../format.js";
 import { topicsWithRates } from "../rates.js";
 import { link, param } from "../router.js";
 import { query } from "../store.js";
 import { action } from "../ui/dialog.js";
-import { figure, status } from "../ui/figure.js";
+import { figure, status, tally } from "../ui/figure.js";
 import { icon } from "../ui/icons.js";
 import { sortedTable } from "../ui/table.js";
 import {
@@ -107,7 +107,7 @@ export function topicsPage() {
         "div.toolbar",
         searchField("Search topics"),
         toggle("internal", "Internal topics"),
-        found && h("span.summary", plural(found.length, "topic")),
+        found && h("span.summary", tally(found.length, "topic", hiddenCaveat())),
       ),
       !all
         ? pending(topics)
@@ -140,10 +140,15 @@ export function healthChip({ offline, under_replicated, under_min_isr }) {
   return status("In sync", "ok");
 }
 
+/** @returns {string} The title of an empty list of topics. */
+export function noTopicsTitle() {
+  return hiddenCaveat() ? "No topics that you may see" : "No topics yet";
+}
+
 function noTopics() {
   return emptyState({
     icon: "topics",
-    title: "No topics yet",
+    title: noTopicsTitle(),
     text: "Create a topic and write a record. Topics that you may not describe are not listed.",
     commands: [
       `highwater topic create orders --partitions 3${addressOption("kafka")}`,
