@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use highwater_broker::access::{BrowseError, Router};
 use highwater_protocol_admin::{Disconnect, SessionDescription};
-use highwater_protocol_mqtt::Version;
+use highwater_protocol_mqtt::{QoS, Version};
 use highwater_runtime::task::{LocalBoxFuture, timeout};
 use highwater_types::{BrokerId, SessionInfo, SessionKey};
 use serde::Serialize;
@@ -17,6 +17,7 @@ use crate::context::authorization::session_key;
 use crate::delivery::Subscriber;
 use crate::frontend::MqttFrontend;
 use crate::peer::{ConnectedClient, LastDisconnect, SessionPage, SessionQuery};
+use crate::shared_subscription::group_position;
 use crate::store::{self, FindError, backlog};
 
 /// The part of a page from one core or one partition ends after this many bytes.
@@ -146,8 +147,10 @@ impl MqttFrontend {
             let user = list.sessions.last().map(|it| &*it.user).or(user);
             let last_disconnect = self.last_disconnect(router, &client_id, user).await;
             if let Some(session) = list.sessions.pop() {
+                let shared = Box::pin(self.shared_backlog(router, &session));
+                let shared = timeout(router.broker().runtime(), 2 * COUNT_TIMEOUT, shared).await;
                 return Ok(SessionView {
-                    shared_backlog: self.shared_backlog(router, &session).await,
+                    shared_backlog: shared.flatten(),
                     last_disconnect,
                     ..session
                 });
@@ -165,19 +168,30 @@ impl MqttFrontend {
         })
     }
 
+    /// See [`SessionView::shared_backlog`].
     async fn shared_backlog(&self, router: &Router, session: &SessionView) -> Option<u64> {
-        let filters = session
-            .subscriptions
-            .iter()
-            .map(|subscription| &*subscription.filter);
-        let filters = Vec::from_iter(filters.filter(|filter| filter.starts_with("$share/")));
-        let filters = Some(filters).filter(|filters| !filters.is_empty())?;
-        let counted = Box::pin(backlog::of_shared(
-            (&self.store, router),
-            filters,
-            COUNT_TIMEOUT,
-        ));
-        timeout(router.broker().runtime(), 2 * COUNT_TIMEOUT, counted).await?
+        let (mut groups, mut assigned_count) = (Vec::new(), 0);
+        for SubscriptionView { filter, .. } in &session.subscriptions {
+            if filter.starts_with("$share/") {
+                let stored =
+                    store::describe((&self.store, router), &SessionKey::internal(filter)).await??;
+                let group = group_position(&stored.progress)?;
+                let qos = QoS::from_level(group.has_qos.into())?;
+                assigned_count += group.references.len() as u64;
+                groups.push(backlog::Counted::of_shared(
+                    filter,
+                    stored,
+                    group.cursors,
+                    qos,
+                ));
+            }
+        }
+        groups.first()?;
+        let counted = backlog::count_all(router, groups, COUNT_TIMEOUT)
+            .await
+            .into_iter();
+        let backlogs = counted.map(|group| group.is_backlog_exact.then_some(group.backlog));
+        Some(assigned_count + backlogs.sum::<Option<u64>>()?)
     }
 
     /// The newest disconnect of `client_id` among the brokers that respond.

@@ -9,9 +9,8 @@ use highwater_protocol_admin::SessionDescription;
 use highwater_protocol_mqtt::{QoS, RetainHandling, SubscriptionOptions};
 use highwater_runtime::interval;
 use highwater_runtime::task::yield_now;
-use highwater_types::{Offset, SessionInfo, SessionKey, SiteKey, TopicIdPartition};
+use highwater_types::{Offset, SessionInfo, SiteKey, TopicIdPartition};
 
-use super::SessionStore;
 use super::format::{Progress, Source, StoredSubscription, decode_subscriptions};
 use crate::context::bridges::BRIDGE_ID_PREFIX;
 use crate::delivery::filtered;
@@ -19,9 +18,9 @@ use crate::delivery::queued::{Copies, or_copies};
 use crate::delivery::trie::{Matches, NODE_BYTES, SubscriptionTrie};
 use crate::filter::{filter_cost, topic_filter};
 use crate::mapping::has_expired;
+use crate::mapping::offsets::StartOffsets;
 use crate::mapping::source::RecordMapper;
 use crate::mapping::{Message, topics};
-use crate::shared_subscription::group_position;
 
 /// Limit on the [`filter_cost`] of the sessions whose backlogs one request counts.
 const COST_MAX: usize = 1 << 18;
@@ -48,24 +47,8 @@ pub(crate) async fn with_backlogs(
     .await
 }
 
-/// The messages that wait for the shared subscriptions with these `filters`; `None` unless all were counted.
-pub(crate) async fn of_shared(
-    (store, router): (&SessionStore, &Router),
-    filters: Vec<&str>,
-    limit: Duration,
-) -> Option<u64> {
-    let mut groups = Vec::new();
-    for filter in filters {
-        let session = super::describe((store, router), &SessionKey::internal(filter)).await??;
-        groups.push(Counted::of_shared(filter, session)?);
-    }
-    let counted = count_all(router, groups, limit).await.into_iter();
-    counted
-        .map(|group| group.is_backlog_exact.then_some(group.backlog))
-        .sum()
-}
-
-async fn count_all(
+/// Like [`with_backlogs`].
+pub(crate) async fn count_all(
     router: &Router,
     mut sessions: Vec<Counted>,
     limit: Duration,
@@ -225,29 +208,29 @@ impl Counted {
         }
     }
 
-    /// The stored state of the shared subscription `filter`, as a session with that one subscription.
-    fn of_shared(filter: &str, session: SessionInfo) -> Option<Self> {
-        let group = group_position(&session.progress)?;
+    /// The stored state of the shared subscription `filter`, as a session that has it from `starts` on.
+    pub(crate) fn of_shared(
+        filter: &str,
+        session: SessionInfo,
+        starts: StartOffsets,
+        qos: QoS,
+    ) -> Self {
         let mut counted = Self::new(session);
-        counted.description.backlog = group.references.len() as u64;
+        counted.description.backlog = 0;
         counted.description.is_backlog_exact = true;
         counted.progress = Progress::default();
         counted.subscriptions = vec![StoredSubscription {
             filter: filter.into(),
             options: SubscriptionOptions {
-                qos: if group.has_qos {
-                    QoS::AtLeastOnce
-                } else {
-                    QoS::AtMostOnce
-                },
+                qos,
                 no_local: false,
                 retain_as_published: false,
                 retain_handling: RetainHandling::Never,
             },
             id: None,
-            source: Source::Log(group.cursors.into()),
+            source: Source::Log(starts.into()),
         }];
-        Some(counted)
+        counted
     }
 
     /// The first offset of `partition` that can be in the backlog; `Offset::MAX` if there is none.
