@@ -107,8 +107,10 @@ def test_a_denied_schema_and_an_unavailable_registry_are_named(tab, brokers):
     tab.go("/topic", name="gauges", tab="messages", record="0:0")
     tab.sees("not decoded", "The ACLs allow this user no subject", within=".panel")
     tab.evaluate("""(original => fetch = async (url, options) => url.includes('registry/subjects')
-        ? Response.json({ message: 'no leader' }, { status: 503 }) : original(url, options))(fetch.bind(window)), 0""")
+        ? new Promise(resolve => window.respond = resolve) : original(url, options))(fetch.bind(window)), 0""")
     tab.go("/topic", name="gauges", tab="messages", publish="kafka")
+    tab.sees("Still looking for schemas", within=".publish")
+    tab.evaluate("respond(Response.json({ message: 'no leader' }, { status: 503 }))")
     tab.sees("Schemas cannot be listed. No leader.", within=".publish")
 
 

@@ -99,7 +99,9 @@ export function publishForm(topic, onPublished) {
         icon("send"),
         draft.isBusy ? "Publishing…" : "Publish",
       ),
-      !isMqtt && h("span.muted", "Waits for all in-sync replicas"),
+      !registry.data && !registry.error
+        ? h("span.muted", "Still looking for schemas…")
+        : !isMqtt && h("span.muted", "Waits for all in-sync replicas"),
     ),
   );
 }
