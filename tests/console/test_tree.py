@@ -121,6 +121,7 @@ def test_a_filter_has_a_chart_with_gaps_and_a_download_that_is_whole_or_fails(ta
     brokers.produce("mqtt.messages", [*records, {"key": "plant/b", "value": '{"rpm": 900}'}, {"key": "plant/c", "value": "on"}])
     tab.go("/mqtt/tree", path="plant/+")
     tab.sees("22 messages", "plant/a value-24 to 24", "plant/b rpm900", within=".numbers")
+    assert "No retained message" not in tab.text(".panel")
     tab.click(".numbers li:last-child input")
     (line,) = tab.until("[...document.querySelectorAll('.mean')].map(path => path.getAttribute('d'))", lambda lines: len(lines) == 1)
     assert (line.count("M"), line.count("L")) == (2, 8), line

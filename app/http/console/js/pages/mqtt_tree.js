@@ -305,7 +305,8 @@ function details(path) {
                 protocolSections(message),
                 browse && h("section.part", browse(`Show the record in ${kafka_topic}`)),
               ]
-            : h("section.part", h("p.muted", `No retained message${caveat ? " is known" : ""}.`)),
+            : !/[+#]/.test(path) &&
+              h("section.part", h("p.muted", `No retained message${caveat ? " is known" : ""}.`)),
           isName(path) && history(path),
           h(
             "section.part.subscribers",
