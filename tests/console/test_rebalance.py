@@ -14,6 +14,19 @@ def leaders(brokers):
     return sorted(partition["leader"] for partition in brokers.api("topic?name=skewed")[1]["partitions"])
 
 
+def test_on_a_phone_the_plan_shows_every_broker_without_scrolling(tab):
+    tab.resize(390, 844)
+    try:
+        tab.go("/rebalance")
+        tab.enter("#rebalance")
+        tab.submit("Broker 3")
+        is_seen = "row => (box => row.contains(document.elementFromPoint(box.x + box.width / 2, box.bottom - 5)))(row.getBoundingClientRect())"
+        assert tab.evaluate(f"[...document.querySelectorAll('dialog tbody tr')].map({is_seen})") == [True] * 3
+        tab.press("Escape")
+    finally:
+        tab.resize(1440, 900)
+
+
 def test_a_rebalance_shows_its_plan_and_progress_and_can_be_cancelled(tab, brokers):
     tab.go("/rebalance")
     assert leaders(brokers) == [1] * 6

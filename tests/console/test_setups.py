@@ -1,4 +1,4 @@
-"""The console with tiered storage, the mode `write`, a login hook and a reverse proxy."""
+"""The console with tiered storage, the mode `write`, a login hook, a reverse proxy, mosquitto and a restart."""
 
 import contextlib
 import http.client
@@ -11,11 +11,14 @@ import pytest
 
 from harness.browser import TIMEOUT
 from harness.checks import eventually
+from harness.mosquitto import Mosquitto
 from harness.mqtt.raw import Raw
 from harness.plugin import launcher_of
+from harness.ports import reserve_port
 
 from .brokers import Brokers
 from .test_admin import admin_password
+from .test_layout import defects_of
 from .test_login import log_in
 
 PREFIX = "/highwater"
@@ -154,3 +157,40 @@ def test_the_client_of_a_deleted_session_learns_the_reason_on_any_broker(tab, st
         assert device.closed_with() == 0x98
         tab.go("/mqtt/session", client_id=f"meter-{number}")
         tab.sees("an administrator has disconnected it, or deleted its session")
+
+
+@pytest.mark.parametrize("conf, reason", [("acl_file {}", "0x87 (not authorized)"), ("max_packet_size 500", "0x95 (packet too large)")])
+def test_a_bridge_to_a_mosquitto_that_rejects_shows_the_count_and_the_whole_reason(tab, starter, conf, reason):
+    (directory := starter.directory / "mosquitto").mkdir()
+    (acls := directory / "acls").write_text("topic readwrite other/#\n")
+    remote = starter.add(Mosquitto(directory, reserve_port(), [conf.format(acls)]))
+    remote.spawn()
+    remote.await_start()
+    own = Brokers.single(starter)
+    own.run("bridge", "add", "cloud", f"mqtt://{remote.address}", "out=sensors/#")
+    tab.connect(own.url(1))
+    tab.go("/mqtt/bridges")
+    tab.rows(lambda rows: [row[1] for row in rows] == ["Connected"])
+    for _ in range(3):
+        own.run("pub", "sensors/" + "long/" * 30 + "name", "x" * 900, "-q", 1)
+    tab.rows(lambda rows: rows[0][1].startswith("Not forwarding") and reason in rows[0][1] and rows[0][5] == "3")
+    tab.sees("highwater bridge skip cloud")
+    for screen in (390, 844), (1440, 900):
+        tab.resize(*screen)
+        assert not defects_of(tab, f"{screen[0]}-bridge-rejected")
+    tab.go("/")
+    assert "`" not in tab.sees("degraded", reason, within=".health")
+
+
+def test_the_tree_has_a_name_whose_retained_message_was_cleared_before_a_restart(tab, starter):
+    own = Brokers.single(starter)
+    own.produce("mqtt.messages", [{"key": "lamp", "value": str(n)} for n in range(30)])
+    for payload in "on", "":
+        assert own.api("mqtt/publish", {"topic": "lamp", "payload": {"text": payload}, "retain": True})[0] == 200
+    own.process.kill()
+    own.process.spawn()
+    own.process.await_start()
+    own.ready = own.process.ready
+    tab.connect(own.url(1))
+    tab.go("/mqtt/tree")
+    tab.rows(lambda rows: [(row[0], row[3], row[4]) for row in rows] == [("lamp", "1", "0")])
