@@ -106,6 +106,8 @@ def test_a_denied_schema_and_an_unavailable_registry_are_named(tab, brokers):
     become(tab, brokers, "alice")
     tab.go("/topic", name="gauges", tab="messages", record="0:0")
     tab.sees("not decoded", "The ACLs allow this user no subject", within=".panel")
+    tab.go("/topic", name="gauges", tab="messages", filter="1")
+    tab.sees("searched only as bytes", "The ACLs allow this user no subject", "No match so far")
     tab.evaluate("""(original => fetch = async (url, options) => url.includes('registry/subjects')
         ? new Promise(resolve => window.respond = resolve) : original(url, options))(fetch.bind(window)), 0""")
     tab.go("/topic", name="gauges", tab="messages", publish="kafka")

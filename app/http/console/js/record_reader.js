@@ -21,6 +21,8 @@ export class RecordReader {
   unsearched = 0;
   /** The partitions that some request could not read. A later one need not return their records. */
   unavailablePartitions = [];
+  /** Why the search could not look into a value that names a schema. */
+  undecoded = null;
   hasResponse = false;
   readAt = null;
   isAtEnd = false;
@@ -123,6 +125,7 @@ export class RecordReader {
     if (!response || signal.aborted) return null;
     const unavailable = new Set([...this.unavailablePartitions, ...response.unavailable_partitions]);
     this.unavailablePartitions = [...unavailable].sort((a, b) => a - b);
+    this.undecoded ??= response.undecoded;
     this.error = null;
     return response;
   }

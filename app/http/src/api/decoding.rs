@@ -175,14 +175,22 @@ fn start_of(view: &BytesView) -> Vec<u8> {
     BASE64_STANDARD.decode(start).unwrap_or_default()
 }
 
-/// Searches for `text` in decoded keys and values. If it cannot tell, it ends the page, and sets `failure`.
-/// The request may `wait` for records.
+/// What kept a search from looking into all records.
+#[derive(Default)]
+pub(super) struct SearchProblems {
+    /// It has ended the page for this reason.
+    pub(super) failure: Cell<Option<ApiError>>,
+    /// Why a value was searched only as bytes.
+    pub(super) undecoded: Cell<Option<String>>,
+}
+
+/// Searches for `text` in decoded keys and values. The request may `wait` for records.
 pub(super) fn search(
     mut schemas: Snapshot,
     topic: &str,
     text: String,
     wait: Duration,
-    failure: Rc<Cell<Option<ApiError>>>,
+    problems: Rc<SearchProblems>,
 ) -> DecodedSearch {
     let (mut decoder, began) = (Decoder::new(Some(topic)), Instant::now());
     Box::new(move |name, value| {
@@ -190,7 +198,9 @@ pub(super) fn search(
             return false;
         }
         let fail = |why: String| {
-            failure.set(Some(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why)));
+            problems
+                .failure
+                .set(Some(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why)));
             true
         };
         if began.elapsed() > SEARCH_TIMEOUT + wait {
@@ -204,6 +214,9 @@ pub(super) fn search(
         };
         let key = decoder.key(&mut schemas, name);
         let value = decoder.value(&mut schemas, message);
+        if let Ok(Decoded::Failed(why)) = &value {
+            problems.undecoded.set(Some(why.clone()));
+        }
         [key, value].into_iter().any(|decoded| match decoded {
             Ok(Decoded::Json { text: json, .. }) => json.contains(&text),
             Ok(Decoded::Plain | Decoded::Failed(_)) => false,

@@ -16,10 +16,10 @@ use highwater_metadata::acl::Identity;
 use highwater_server::browser::{
     BrowseError, RecordPage, RecordQuery, Seek, SingleRecord, Written,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
-use super::decoding::{self, Decodable, Document, Item, ReadWhole};
+use super::decoding::{self, Decodable, Document, Item, ReadWhole, SearchProblems};
 use crate::{ApiError, AppState, User};
 
 const DEFAULT_LIMIT: u32 = 50;
@@ -101,7 +101,7 @@ async fn read(
     let (is_full, read_whole) = (query.is_full, whole_values(&state, &who, &query.topic));
     let (reader, topic) = (who.clone(), query.topic.clone());
     let call = state.engine.call(|engine| async move {
-        let (mut search, failure) = (None, Rc::default());
+        let (mut search, problems) = (None, Rc::<SearchProblems>::default());
         if !query.filter.is_empty()
             && let Some(schemas) = engine.registry.snapshot(reader.clone()).await
         {
@@ -110,21 +110,33 @@ async fn read(
                 &query.topic,
                 query.filter.clone(),
                 query.wait,
-                Rc::clone(&failure),
+                Rc::clone(&problems),
             ));
         }
         let page = engine
             .browser
             .read_searching(&reader, query, search)
             .await?;
-        failure.take().map_or(Ok(page), Err)
+        let undecoded = problems.undecoded.take();
+        problems
+            .failure
+            .take()
+            .map_or(Ok(SearchedPage { page, undecoded }), Err)
     });
     decoding::respond(&state, who, call.await??, Some(topic), is_full, read_whole).await
 }
 
-impl Decodable for RecordPage {
+#[derive(Serialize)]
+struct SearchedPage {
+    #[serde(flatten)]
+    page: RecordPage,
+    /// See [`SearchProblems::undecoded`].
+    undecoded: Option<String>,
+}
+
+impl Decodable for SearchedPage {
     fn items(&mut self) -> Vec<Item<'_>> {
-        self.records.iter_mut().map(Item::of).collect()
+        self.page.records.iter_mut().map(Item::of).collect()
     }
 }
 

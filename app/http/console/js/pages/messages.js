@@ -50,6 +50,8 @@ export function messagesTab(topic) {
         ". ",
         h("button.button.small", { id: "again", onclick: reloadMessages }, "Read again"),
       ),
+    reader.undecoded &&
+      notice("warn", "Some values were searched only as bytes, because ", apiMessage(reader.undecoded)),
     reader.error && reader.hasResponse && notice("bad", apiMessage(reader.error.message)),
     split(h("section.card", results(topic, search)), sidePanel(topic)),
   ];
@@ -228,7 +230,7 @@ function gapRow({ key, skipped, isTail }) {
 function noRecords(topic, search) {
   if (reader.isLoading) return skeleton();
   if (search.filter && !reader.isTailing) {
-    const isWhole = !unsearched() && reader.unavailablePartitions.length === 0;
+    const isWhole = !unsearched() && reader.unavailablePartitions.length === 0 && !reader.undecoded;
     return emptyState({
       icon: "search",
       title: isWhole ? "No records match" : "No match so far",
