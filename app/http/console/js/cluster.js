@@ -10,6 +10,8 @@ import { apiMessage, notice } from "./ui/widgets.js";
 /** The health codes of a backlog that makes writers wait, now or soon. Their details are topics. */
 export const HELD_BACKLOG = ["link_holds_writers", "link_backlog"];
 
+/** How many names a health reason has at most. */
+const DETAILS_MAX = 5;
 const DEFAULT_ADDRESSES = { kafka: "127.0.0.1:9092", mqtt: "127.0.0.1:1883" };
 
 /** The throughput since the console was opened. */
@@ -61,18 +63,21 @@ export function metadataCaveat() {
 /**
  * Repeats the health reasons with one of `codes`, for a page that would look fine without them.
  * @param {string[]} codes
- * @param {?string} subject Keeps only the reasons that name it.
+ * @param {?string} subject Keeps only the reasons that name it, or whose full list of names may omit it.
  */
 export function healthNotices(codes, subject = null) {
   /** @type {Reason[]} */
   const reasons = clusterQuery().data?.health.reasons ?? [];
+  /** @param {string[]} details */
+  const applies = (details) => !subject || details.includes(subject) || details.length >= DETAILS_MAX;
   return reasons
-    .filter(({ code, details }) => codes.includes(code) && (!subject || details.includes(subject)))
+    .filter(({ code, details }) => codes.includes(code) && applies(details))
     .map(({ severity, message, details }) =>
       notice(
         severity === "warning" ? "warn" : "bad",
         apiMessage(message),
         details.length > 0 && ` Among the affected: ${details.join(", ")}.`,
+        subject && !details.includes(subject) && ` That may include ${subject}.`,
       ),
     );
 }
