@@ -64,8 +64,8 @@ fn every_process_describes_the_cluster_also_while_another_is_paused() {
     let cluster = get(0, "/api/cluster");
     assert_eq!(
         keys(&cluster),
-        "brokers cluster_id controller groups health last_backup_ms offline partitions time_ms topics \
-         under_min_isr under_replicated upgrade"
+        "brokers cluster_id controller groups health is_restricted last_backup_ms offline partitions rights \
+         time_ms topics under_min_isr under_replicated upgrade"
     );
     assert_eq!(
         keys(&cluster["brokers"][0]["status"]),

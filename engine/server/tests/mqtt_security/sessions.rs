@@ -108,7 +108,7 @@ fn a_user_who_takes_a_client_id_first_does_not_lock_out_its_device() {
         };
         assert!(delete(None).await.is_err());
         assert_eq!(delete(Some("bob")).await, Ok(true));
-        assert_eq!(bob.next().await, "DISCONNECT 8e");
+        assert_eq!(bob.next().await, "DISCONNECT 98");
         assert_eq!(world.session("c").await.user, "alice");
         world.publish(&["a"], 1, false).await;
         assert_eq!(alice.rest().await, ["a"]);

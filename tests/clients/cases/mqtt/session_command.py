@@ -37,7 +37,7 @@ def session_describe_counts_the_backlog_and_delete_ends_the_session(world):
     equal(described(world, "offline", "backlog", "deleted_offsets"), [9, 6], "backlog and deleted offsets")
 
     highwater(world, "session", "delete", "--yes", "offline", "online")
-    equal((online.closed_with(), reader.next()), (0x8E, will), "DISCONNECT and will")
+    equal((online.closed_with(), reader.next()), (0x98, will), "DISCONNECT and will")
     for verb in ("describe", "delete"):
         assert "no stored session" in highwater(world, "session", verb, "offline", code=1)
     world.session("online", present=False)
