@@ -222,7 +222,7 @@ def add_object_stores(guide, launcher):
 
 def check_restore(guide, api, ledger, stores):
     """Restores after the loss of all volumes, into a release with the values that the first one did not cover."""
-    guide.follow("Backup")
+    guide.follow("Protect the data")
     assert stores["backup"].sizes("backup/")
     messages = sorted(ledger.read("mqtt.messages"))
     guide.shell("helm uninstall highwater; kubectl delete pvc --all; kubectl create configmap extra --from-literal=file=mounted")
