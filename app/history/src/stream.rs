@@ -4,12 +4,16 @@
 //! A result that fits into the memory needs no second pass.
 
 use std::collections::VecDeque;
-use std::sync::mpsc::{self, SyncSender};
-use std::thread;
+use std::io;
+use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
+use std::thread::{self, Scope};
 
 use bytes::Bytes;
 use highwater_client::kafka::{Client, ClientError};
-use highwater_protocol_admin::history::{HistoryEntry, HistoryQuery, HistoryRange, Refusal};
+use highwater_protocol_admin::history::{
+    HistoryEntry, HistoryPage, HistoryQuery, HistoryRange, Refusal,
+};
+use highwater_types::Offset;
 
 use crate::HistoryError;
 use crate::pages::{Pages, Waiting};
@@ -18,6 +22,9 @@ use crate::sorter::{Malformed, Sorter};
 /// The bounds on the size of a page. Within them, a page of every partition fits into the memory.
 const PAGE_BYTES_MIN: usize = 8 << 10;
 const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Fewer offsets are not worth a second connection.
+const SPLIT_OFFSETS_MIN: u64 = 5_000;
 
 /// The two passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,41 +49,15 @@ pub(crate) fn read(
     progress: &mut Progress<'_>,
     visit: &mut Visit<'_>,
 ) -> Result<(), HistoryError> {
-    let (mut pages, mut sorter) = (Pages::new(client, query), Sorter::new(bytes_max));
-    let ranges = pages.plan()?;
-    let page_bytes =
-        (bytes_max / 8 / ranges.len().max(1)).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX) as u32;
-    let total = ranges.iter().map(|range| range.end.since(range.from)).sum();
-    let mut done = 0;
-    for mut rest in ranges {
-        let mut is_untouched = true;
-        while rest.from < rest.end {
-            let mut report = || progress(Phase::Searching, done, total);
-            report()?;
-            let next = match pages.read(rest, page_bytes, sorter.has_room(), &mut report)? {
-                // The query could have begun a moment later.
-                Err(start) if is_untouched => start.min(rest.end),
-                Err(_) => return Err(deleted()),
-                Ok(page) => {
-                    if let Some(lowest_ms) = page.lowest_ms {
-                        is_untouched = false;
-                        let end = page.next;
-                        sorter.add(HistoryRange { end, ..rest }, lowest_ms, &page.entries)?;
-                    }
-                    page.next
-                }
-            };
-            done += next.since(rest.from);
-            rest.from = next;
-        }
-    }
+    let mut pages = Pages::new(client, query);
+    let mut sorter =
+        thread::scope(|scope| first_pass(scope, &mut pages, query, bytes_max, progress))?;
     let (planned, client) = (sorter.pending(), pages.client.sibling());
     thread::scope(|scope| {
         let (sender, ahead) = mpsc::sync_channel(1);
         if !planned.is_empty() {
-            let builder = thread::Builder::new().name("highwater-pages".to_owned());
             let planned = &planned;
-            builder.spawn_scoped(scope, move || read_ahead(client, query, planned, &sender))?;
+            spawn(scope, move || read_ahead(client, query, planned, &sender))?;
         }
         let (mut planned, mut ready) = (planned.iter().peekable(), VecDeque::new());
         loop {
@@ -97,6 +78,105 @@ pub(crate) fn read(
             sorter.load(&ready.pop_front().expect("it is not empty"))?;
         }
     })
+}
+
+/// Adds all pages to a sorter. Once that is full, a second connection reads half of each large range.
+fn first_pass<'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    pages: &mut Pages<'_>,
+    query: &'scope HistoryQuery,
+    bytes_max: usize,
+    progress: &mut Progress<'_>,
+) -> Result<Sorter, HistoryError> {
+    let mut sorter = Sorter::new(bytes_max);
+    let ranges = pages.plan()?;
+    let page_bytes =
+        (bytes_max / 8 / ranges.len().max(1)).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX) as u32;
+    let total = ranges.iter().map(|range| range.end.since(range.from)).sum();
+    let mut done = 0;
+    for range in ranges {
+        let (mut rest, mut is_untouched) = (range, true);
+        let mut second_half: Option<(Offset, Receiver<Scanned>)> = None;
+        while rest.from < rest.end {
+            let mut report = || progress(Phase::Searching, done, total);
+            report()?;
+            let left = rest.end.since(rest.from);
+            if second_half.is_none() && !sorter.has_room() && left > SPLIT_OFFSETS_MIN {
+                let from = rest.from.plus(left / 2);
+                let (client, half) = (pages.client.sibling(), HistoryRange { from, ..rest });
+                let (sender, scanned) = mpsc::channel();
+                spawn(scope, move || {
+                    scan(client, query, half, page_bytes, &sender)
+                })?;
+                second_half = Some((from, scanned));
+            }
+            let page = match &second_half {
+                Some((middle, scanned)) if rest.from >= *middle => {
+                    match scanned.recv().expect("each page is sent") {
+                        Some(page) => page?,
+                        None => continue,
+                    }
+                }
+                _ => {
+                    let end = second_half.as_ref().map_or(rest.end, |(middle, _)| *middle);
+                    let first_half = HistoryRange { end, ..rest };
+                    let page =
+                        pages.read(first_half, page_bytes, sorter.has_room(), &mut report)?;
+                    page.map_err(|start| start.min(end))
+                }
+            };
+            let next = match page {
+                // The query could have begun a moment later.
+                Err(start) if is_untouched => start,
+                Err(_) => return Err(deleted()),
+                Ok(page) => {
+                    if let Some(lowest_ms) = page.lowest_ms {
+                        is_untouched = false;
+                        let end = page.next;
+                        sorter.add(HistoryRange { end, ..rest }, lowest_ms, &page.entries)?;
+                    }
+                    page.next
+                }
+            };
+            done += next.since(rest.from);
+            rest.from = next;
+        }
+    }
+    Ok(sorter)
+}
+
+/// The result of [`Pages::read`]; `None` only asks whether the receiver still waits.
+type Scanned = Option<Result<Result<HistoryPage, Offset>, HistoryError>>;
+
+/// Sends the pages of `rest` without their entries, while the receiver waits.
+fn scan(
+    mut client: Client,
+    query: &HistoryQuery,
+    mut rest: HistoryRange,
+    page_bytes: u32,
+    sender: &Sender<Scanned>,
+) {
+    let mut pages = Pages::new(&mut client, query);
+    while rest.from < rest.end {
+        let mut waiting = || sender.send(None).map_err(|_| deleted());
+        let page = pages.read(rest, page_bytes, false, &mut waiting);
+        let page = page.map(|page| page.map_err(|start| start.min(rest.end)));
+        rest.from = match &page {
+            Ok(Ok(HistoryPage { next, .. }) | Err(next)) => *next,
+            Err(_) => rest.end,
+        };
+        if sender.send(Some(page)).is_err() {
+            return;
+        }
+    }
+}
+
+fn spawn<'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    work: impl FnOnce() + Send + 'scope,
+) -> io::Result<()> {
+    let builder = thread::Builder::new().name("highwater-pages".to_owned());
+    builder.spawn_scoped(scope, work).map(drop)
 }
 
 /// Sends the entries of `planned` in groups, so that the broker works while rows are written. An empty
