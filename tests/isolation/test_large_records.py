@@ -61,14 +61,9 @@ def read_with_all(world, topic, megabytes):
             for offset in range(start, start + RECORD_COUNT):
                 eventually(lambda offset=offset: len(fetch(session, topic, offset % RECORD_COUNT) or b"") > megabytes * 400_000, "a record", 60)
 
-    def available_page(offset):
-        """A read that waits too long for the memory of the user's consumers reports its partition as unavailable."""
-        page = json.loads(world.http(f"/api/records?topic={topic}&from={offset}&limit=1&wait_ms=5000"))
-        return (page["records"] or not page["unavailable_partitions"]) and page
-
     def browse(start):
         for offset in range(start, RECORD_COUNT, 2):
-            page = eventually(lambda offset=offset: available_page(offset), "a page", 60)
+            page = json.loads(world.http(f"/api/records?topic={topic}&from={offset}&limit=1&wait_ms=5000"))
             assert page["records"], page
             equal(page["records"][0]["value"]["len"], megabytes * 10**6, "the length of a record in the console")
 
