@@ -24,7 +24,7 @@ const SESSIONS_MAX: usize = 4_096;
 pub enum SessionEnded {
     /// It has expired or was logged out, or the broker has restarted.
     Unknown,
-    /// The user no longer has the credentials of the login.
+    /// The user's credentials differ from those at the login, or the user is deleted.
     UserChanged,
 }
 
