@@ -83,8 +83,17 @@ def test_a_dead_letter_topic_that_would_block_is_named(tab, brokers):
     brokers.run("consume", "jobs", "--share", "workers", "-n", 1)
     tab.go("/group", name="workers")
     tab.sees("will block the group, because dlq.missing does not exist")
+    create_user(brokers, "foreman")
+    brokers.run("acl", "allow", "foreman", "describe,describe-configs", "group:workers")
+    brokers.run("acl", "allow", "foreman", "describe", "topic:dlq.missing")
+    become(tab, brokers, "foreman")
+    tab.go("/group", name="workers")
+    tab.sees("The dead-letter topic does not exist")
     brokers.run("topic", "create", "dlq.missing")
     tab.reload()
+    tab.sees("The dead-letter topic could not be checked")
+    become(tab, brokers, "admin")
+    tab.go("/group", name="workers")
     tab.sees("is not enabled for them")
 
 

@@ -10,6 +10,12 @@ const INTERVAL_MS = 10_000;
 export function deadLetterNotice(name) {
   const options = { intervalMs: INTERVAL_MS, isBackground: true };
   const { data, error } = query("admin/groups/dead-letters", { name }, options);
-  if (error) return notice("info", "The dead-letter topic could not be checked.");
-  return data?.problem && notice("warn", apiMessage(sentence(data.problem)));
+  if (data?.problem) return notice("warn", apiMessage(sentence(data.problem)));
+  // That check assumes that the settings which the user may not read are right.
+  const topic = query("topic", { name }, options);
+  if (!data && !error) return null;
+  if (topic.error?.status === 404)
+    return notice("warn", "The dead-letter topic does not exist. Unless the brokers create it, dead letters block the group.");
+  const isUnchecked = error || topic.error || topic.data?.settings === null;
+  return isUnchecked && notice("info", "The dead-letter topic could not be checked.");
 }
